@@ -85,7 +85,7 @@ serviceMonitor:
   # etcd's alerts and dashboard select jobs with "etcd" in their name: [{targetLabel: job, replacement: store-etcd}]
   relabelings: []
 
-# The web UI that shows the cluster. It acts as root, and only `kubectl port-forward` reaches it.
+# The web UI that shows the cluster. It acts as root, and needs `kubectl port-forward` and the secret in its link.
 view:
   enabled: false
 

@@ -213,6 +213,11 @@ resources: {{- (.Values.jobs).resources | default $resources | toYaml | nindent 
 - {name: ETCDCTL_KEY, value: /certs/client/tls.key}
 {{- end }}
 
+{{/* The command that prints the link to the web UI */}}
+{{- define "miniraft.linkCommand" -}}
+kubectl --namespace {{ .Release.Namespace }} exec deployment/{{ include "miniraft.name" . }}-view -- cat /tmp/link
+{{- end }}
+
 {{- define "miniraft.clientMounts" -}}
 - {name: client, mountPath: /certs/client, readOnly: true}
 - {name: tmp, mountPath: /tmp}

@@ -12,9 +12,11 @@ spec:
       containers:
         - name: view
           {{- include "miniraft.jobContainer" . | nindent 10 }}
-          # The web UI has no login, so no other pod may reach it. The viewer's lines would put keys in the log.
+          # The web UI has no TLS, so no other pod may reach it. The viewer's lines would put its secret and keys in the log.
           command: [sh, -c, "exec miniraft view --plain --listen=127.0.0.1:2378 >/dev/null"]
           env: {{- include "miniraft.clientEnv" (include "miniraft.address" .) | nindent 12 }}
+            - {name: MINIRAFT_LINK_FILE, value: /tmp/link}
+            - {name: MINIRAFT_LINK_COMMAND, value: {{ include "miniraft.linkCommand" . | quote }}}
           volumeMounts: {{- include "miniraft.clientMounts" . | nindent 12 }}
       volumes: {{- include "miniraft.clientVolumes" . | nindent 8 }}
 {{- end }}

@@ -83,6 +83,11 @@ VARIABLES = {
     "MINIRAFT_ROOT_PASSWORD_FILE": "A file with root's password. A member sets it and turns authentication "
     "on before it serves clients, and sets it again when the file changes.",
     "MINIRAFT_COMPOSE_DIR": "Set by `docker-compose.yml`: a shared directory that says if n4 and n5 exist.",
+    "MINIRAFT_LINK_FILE": "A file in which `miniraft view` keeps the link to its web UI, so that the secret "
+    "stays the same after a restart. With `--no-web`, it shows the link from that file.",
+    "MINIRAFT_LINK_ADDRESS": "The host and port of the link in that file, if the port is forwarded.",
+    "MINIRAFT_LINK_COMMAND": "The command that prints that file. The web UI shows it to a visitor who lacks "
+    "the secret.",
     "MINIRAFT_FLAGS_OVERRIDE": "Set by `docker-compose.yml`: a flag of etcdctl-py replaces its `ETCDCTL_*`"
     " variable, instead of conflicting with it.",
     "MINIRAFT_DEFAULT_COMMAND": "Set by the image's default command: data goes to `data`, not `NAME.etcd`.",

@@ -3,6 +3,7 @@
 cluster-data/
   cluster.json   this layout, so that the next start runs the same cluster
   lock           locked while the cluster runs
+  link           the link to the web UI, with its secret
   certs/         two CAs, and the certificates of members and client
   .bin/          etcdctl and etcdutl, for those who have none
   n1/ n2/ n3/    the members' data
@@ -37,6 +38,7 @@ DIRECTORY_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `minira
 LAYOUT_FILE = "cluster.json"
 FORMAT = 2  # of that file. 1 had no such number, and its members were n1, n2, ... as at bootstrap.
 UNFINISHED_FILE = f".{LAYOUT_FILE}"
+LINK_FILE = "link"
 TOOLS_DIRECTORY = ".bin"
 HOST = "127.0.0.1"
 

@@ -48,7 +48,7 @@ def _etcdctl_options(function: Function) -> Function:
 @click.option(
     "--listen",
     metavar="[IP:]PORT",
-    help="Address of the web UI. Whoever can reach it acts with the viewer's permissions.  "
+    help="Address of the web UI. Whoever has its link acts with the viewer's permissions.  "
     f"[default: {DEFAULT_LISTEN}, or a free port if that is in use]",
 )
 @click.option(
@@ -78,6 +78,8 @@ def command(
 
     It connects as etcdctl does, with the same flags and variables, and finds the other members in the member
     list. Of a real etcd, and to a user other than root, it shows what Status and MemberList tell.
+
+    It prints the link to the web UI. That link has a secret, which is new at each start.
     """
     if context.invoked_subcommand is not None:
         return

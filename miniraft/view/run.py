@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import os
+import shlex
 import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.local.state import ClusterError
@@ -18,6 +21,7 @@ from miniraft.view.sources.remote import Remote
 from miniraft.view.sources.tracker import MAX_FOLLOWED
 from miniraft.view.terminal.plain import PlainOutput
 from miniraft.view.terminal.screen import Screen
+from miniraft.view.web.link import LinkFile
 
 if TYPE_CHECKING:
     import socket
@@ -72,11 +76,14 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
         loop.add_signal_handler(number, stop.set)
     async with contextlib.AsyncExitStack() as stack:
         warning = ""
+        link_file = _link_file(source.container)
         if page:
             from miniraft.view.web.server import serving
 
-            await stack.enter_async_context(serving(source, _listen(page), has_keys=page.has_keys))
+            await stack.enter_async_context(serving(source, _listen(page), link_file, has_keys=page.has_keys))
             warning = _warning(page, is_compose=source.offer.kind == "compose")
+        elif link_file:  # another view serves the web UI, as under Compose
+            source.page_url = link_file.read()
         if warning:
             sys.stderr.write(f"miniraft view: {warning}\n")
         output = Screen(source, stop.set, warning) if interactive else PlainOutput(source)
@@ -92,6 +99,16 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
         finally:
             looking.cancel()
             stopping.cancel()
+
+
+def _link_file(container: str) -> LinkFile | None:
+    """Returns the file for the link that the variables name, if any. `container` runs a command there."""
+    path = os.environ.get("MINIRAFT_LINK_FILE")
+    if not path:
+        return None
+    file = Path(path).absolute()
+    command = os.environ.get("MINIRAFT_LINK_COMMAND") or f"{container} cat {shlex.quote(str(file))}".lstrip()
+    return LinkFile(file, command, os.environ.get("MINIRAFT_LINK_ADDRESS", ""))
 
 
 def _listen(page: Page) -> socket.socket:
@@ -112,9 +129,9 @@ def _warning(page: Page, *, is_compose: bool) -> str:
     if ipaddress.ip_address(page.host).is_loopback:
         return ""
     advice = "publish the port on 127.0.0.1 only" if is_compose else "prefer 127.0.0.1 and an SSH tunnel"
-    danger = f"the web UI has no login, so all who reach port {page.port} have the viewer's permissions"
-    keys = "They can list every key" if page.has_keys else 'The view "Keys" is off; --keys turns it on'
-    return f"warning: {danger}; {advice}. {keys}"
+    danger = f"the web UI has no TLS, so whoever can read the traffic of port {page.port} learns its secret"
+    keys = "" if page.has_keys else '. The view "Keys" is off; --keys turns it on'
+    return f"warning: {danger}; {advice}{keys}"
 
 
 async def _cut(source: Remote, groups: Sequence[str]) -> str:

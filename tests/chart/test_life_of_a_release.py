@@ -24,7 +24,7 @@ for port in 2379, 2380:
     with context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="etcd") as tls:
         print(ssl.DER_cert_to_PEM_cert(tls.getpeercert(True)), end="")
 """
-GET_PAGE = "import urllib.request as r; print(r.urlopen('http://127.0.0.1:2378/').read().decode())"
+GET_PAGE = "import urllib.request as r; print(r.urlopen(open('/tmp/link').read().strip()).read().decode())"
 
 
 @pytest.mark.timeout(3600)

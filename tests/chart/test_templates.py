@@ -147,6 +147,17 @@ def test_all_pods_take_their_settings(helm):
         assert job["spec"]["containers"][0]["resources"] == EVERYTHING["jobs"]["resources"]
 
 
+def test_the_web_ui_names_the_command_that_prints_its_link(helm):
+    view = render(helm, **EVERYTHING)["Deployment/store-view"]["spec"]["template"]["spec"]["containers"][0]
+    variables = {variable["name"]: variable["value"] for variable in view["env"]}
+    ending = f" exec deployment/store-view -- cat {variables['MINIRAFT_LINK_FILE']}"
+    assert variables["MINIRAFT_LINK_COMMAND"].endswith(ending)
+    assert {"name": "tmp", "mountPath": variables["MINIRAFT_LINK_FILE"].rpartition("/")[0]} in view[
+        "volumeMounts"
+    ]
+    assert view["command"][-1].endswith(">/dev/null"), "the output has the secret"
+
+
 def _member_pod(helm, **values):
     return render(helm, OWN_SECRETS, **values)["StatefulSet/store"]["spec"]["template"]
 

@@ -4,12 +4,15 @@ All in one file, so that the image is built only once. Containers are slow to st
 of docs/operating/docker.md share five members.
 """
 
+import contextlib
 import json
 import re
 import shlex
 import subprocess
 import threading
 import time
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -117,6 +120,13 @@ def _wait_for_events(view, quoted, earlier):
     until(lambda: is_transcript(excerpt, news()), lambda: f"{quoted}in:\n{news()}")
 
 
+def _status_of(url):
+    parts = urlsplit(url)
+    with contextlib.closing(HTTPConnection(parts.netloc, timeout=PATIENCE_SECONDS)) as connection:
+        connection.request("GET", f"/?{parts.query}")
+        return connection.getresponse().status
+
+
 def _follow_the_readme(clone, environment):
     readme = (clone / "README.md").read_text()
     by_title = {block.title: block for block in blocks(readme)}
@@ -131,6 +141,9 @@ def _follow_the_readme(clone, environment):
         view = OccupiedTerminal(typist.shell.name, command, environment, clone, b"q", rows=100)
         typist.occupied.append(view)
         view.wait_until(["alive 3/3"])
+        link = re.search(r"web UI: (http://[\d.:]+/\?secret=[0-9a-f]{32})", view.shown)[1]
+        assert _status_of(link) == 200
+        assert _status_of(link.partition("?")[0]) == 403
         earlier = []
         _wait_for_events(view, "is the only voter so far", earlier)
         for step in steps:
@@ -144,6 +157,7 @@ def _follow_the_readme(clone, environment):
                     _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
                 view.wait_until(["alive 3/5"])
         view.wait_until(["alive 3/3"])
+        assert _status_of(link) == 200, "each change of the size has recreated the container"
     finally:
         typist.leave()
     subprocess.run(by_title["to stop"].text.split(), cwd=clone, env=environment, check=True, timeout=500)
@@ -329,6 +343,12 @@ def test_only_the_issuer_has_the_keys_of_the_cas(healthy):
         files = healthy.docker("exec", healthy.container(name), "ls", "/certs", "/ca-keys").stdout
         assert "ca.crt" in files
         assert "ca.key" not in files
+
+
+def test_only_the_view_has_the_secret_of_the_web_ui(healthy):
+    secret = healthy.page_url.partition("secret=")[2]
+    assert secret not in healthy.compose("logs", "view").stdout
+    assert healthy.docker("exec", healthy.container("n1"), "ls", "/web-ui").stdout == ""
 
 
 def test_a_deleted_volume_heals_and_the_page_shows_how(healthy):

@@ -65,12 +65,20 @@ class ComposeCluster:
         self.environment = dict(os.environ)
         self.environment.update({f"PORT_{name.upper()}": str(port) for name, port in ports.items()})
         self.environment["PORT_VIEW"] = str(page_port)
-        self.page_url = f"http://127.0.0.1:{page_port}/"
         self.context = None
 
     @property
     def members(self):
         return list(self.ports)
+
+    @property
+    def page_url(self):
+        """The link to the web UI, once the view has started."""
+
+        def link():
+            return self.docker("exec", self.container("view"), "cat", "/web-ui/link", check=False).stdout
+
+        return until(link, "the link to the web UI").strip()
 
     def compose(self, *arguments, check=True, timeout=900, files=()):
         command = ["docker", "compose", "--project-name", self.project]

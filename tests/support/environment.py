@@ -13,7 +13,7 @@ _UNWANTED = re.compile(
     # These name the user's own clusters and accounts. The README and the drills set some of them.
     ETCD.* | AWS_.* | COMPOSE_.* | MINIRAFT_CLUSTER | MINIRAFT_DRILL(?!_MATRIX).*
     # These make a member believe that it runs in the image, in a pod or under systemd.
-    | MINIRAFT_(COMPOSE_DIR|FLAGS_OVERRIDE|HEALTH_SOCKET|POD_REVISION|ROOT_PASSWORD_FILE)
+    | MINIRAFT_(COMPOSE_DIR|FLAGS_OVERRIDE|HEALTH_SOCKET|LINK_.*|POD_REVISION|ROOT_PASSWORD_FILE)
     | KUBERNETES_SERVICE_.* | NOTIFY_SOCKET
     # These change what programs print.
     | (FORCE|NO)_COLOR | CLICOLOR.* | PYTHON_COLORS | COLUMNS | LINES

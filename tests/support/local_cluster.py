@@ -11,6 +11,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urljoin, urlsplit
 
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
@@ -81,12 +82,22 @@ def running(directory, *words, command="cluster"):
             cluster.process.wait()
 
 
+def beside(link, path):
+    """The URL of a path on the server of the web UI's link, without the secret."""
+    return urljoin(link, f"/{path}")
+
+
+def stream_of(link):
+    """The URL of the WebSocket that the page at this link opens."""
+    return urlsplit(link)._replace(path="/stream", fragment="").geturl()
+
+
 def hello_of(url):
     """The first message that a page gets."""
     import aiohttp
 
     async def receive():
-        async with aiohttp.ClientSession() as session, session.ws_connect(url + "stream") as stream:
+        async with aiohttp.ClientSession() as session, session.ws_connect(stream_of(url)) as stream:
             return await stream.receive_json()
 
     with ThreadPoolExecutor() as pool:  # Playwright runs an event loop in the test's thread

@@ -24,11 +24,12 @@ from miniraft.view.sources.caller import Access
 from miniraft.view.sources.live import LiveSource
 from miniraft.view.sources.source import Offer
 from miniraft.view.web import key_routes
+from miniraft.view.web.link import secret_of
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.doctor import FaultyCluster, make_certificates
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port, free_ports
-from tests.support.local_cluster import ENVIRONMENT, hello_of, miniraft, running
+from tests.support.local_cluster import ENVIRONMENT, beside, hello_of, miniraft, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.server_under_test import PROGRAMS
@@ -50,7 +51,9 @@ class Page:
 
     def post(self, path, body, **headers):
         own = {"Content-Type": "application/json", "X-Miniraft-Token": self.hello["token"]}
-        request = urllib.request.Request(self.url + path, body and json.dumps(body).encode(), own | headers)
+        request = urllib.request.Request(
+            beside(self.url, path), body and json.dumps(body).encode(), own | headers
+        )
         try:
             with urllib.request.urlopen(request, timeout=PATIENCE_SECONDS) as response:
                 return response.status, json.load(response)
@@ -230,7 +233,8 @@ def test_every_route_is_guarded_and_checks_its_input(page):
         assert page.post(path, body, **{"X-Miniraft-Token": "guess"})[0] == 403
         assert page.post(path, body, Origin="http://other.example")[0] == 403
         assert page.post(path, body, Host="other.example")[0] == 421
-        assert page.post(path, None)[0] == 405
+        assert page.post(path, None)[0] == 403
+        assert page.post(f"{path}?secret={secret_of(page.url)}", None)[0] == 405
     for wrong in ({"id": "xyz"}, {"id": ""}, {"id": "61" * 9000}, {"revision": -1}, {"ticket": "a"}):
         status, text = page.post("keys/value", {"id": "61"} | wrong)
         assert (status, next(iter(wrong)) in text) == (400, True)
@@ -298,8 +302,8 @@ def test_work_that_is_stopped_ends_at_its_next_step():
 
 
 @pytest.mark.programs
-def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
-    base, url = str(free_ports(3)[0] + 1), f"http://127.0.0.1:{free_port()}"
+def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path, tmp_path_factory):
+    base, url = str(free_ports(3)[0] + 1), f"unix://{tmp_path_factory.mktemp('s')}/s"
     with running(tmp_path, "--nodes=1", f"--base-port={base}") as cluster, running_browser() as browser:
         cluster.wait_for("^ready ")
         exported = shlex.split(miniraft(tmp_path, "env").stdout)

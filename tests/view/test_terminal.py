@@ -21,6 +21,7 @@ def member(number, state="running", leader=1, term=4, answer=True):
     )
 
 
+LINK = f"http://127.0.0.1:2378/?secret={'5a' * 16}"
 VIEW = ClusterView(
     "/data",
     (member(1), member(2), member(3, state="paused")),
@@ -85,14 +86,18 @@ def test_members_that_often_fall_silent_do_not_push_out_an_election():
 
 
 def test_no_punctuation_is_copied_with_the_page_url():
-    local = VIEW._replace(page_url="http://127.0.0.1:2378/", directory="cluster")
-    assert local.page_url in render(local, 80, 24, colour=False)[0].split()
+    local = VIEW._replace(page_url=LINK, directory="cluster")
+    assert LINK in render(local, 80, 24, colour=False)[1].split()
 
 
 def test_the_page_url_is_shown():
-    assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
-    named = VIEW._replace(page_url="http://127.0.0.1:2378/")
-    assert "3 members; web UI: http://127.0.0.1:2378/" in render(named, 80, 24, colour=False)[0]
+    assert "web UI" not in "".join(render(VIEW, 140, 30, colour=False))
+    named = VIEW._replace(page_url=LINK)
+    assert render(named, 80, 24, colour=False)[1] == f"web UI: {LINK}"
+
+
+def test_a_narrow_terminal_shows_the_whole_secret():
+    assert "".join(render(VIEW._replace(page_url=LINK), 40, 24, colour=False)[1:3]) == LINK
 
 
 def test_the_help_is_visible_even_on_a_small_terminal():
@@ -149,7 +154,7 @@ def test_a_deposed_leader_is_not_shown_with_the_new_term():
 
 
 def test_the_default_cluster_fits_80_columns():
-    view = VIEW._replace(directory="cluster-data", page_url="http://127.0.0.1:2378/")
+    view = VIEW._replace(directory="cluster-data", page_url=LINK)
     assert render(view, 80, 24, colour=False)[0].endswith("(in cluster-data)")
     assert status_text(view, 80).splitlines()[1].endswith("https://127.0.0.1:12379")
     assert status_text(view).splitlines()[1].endswith(" 101")

@@ -15,7 +15,7 @@ from miniraft.testing import EtcdCluster
 from miniraft.view.command import command
 from miniraft.view.web.server import listen
 from tests.support.free_ports import free_port, free_ports
-from tests.support.local_cluster import ENVIRONMENT, running
+from tests.support.local_cluster import ENVIRONMENT, beside, running, stream_of
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.terminal import Terminal
@@ -45,11 +45,11 @@ def visit(url, *posts, host=None):
     async def page():
         headers = {"Host": host, "Origin": f"http://{host}"} if host else {}
         async with aiohttp.ClientSession(headers=headers) as session:
-            async with session.ws_connect(url + "stream") as stream:
+            async with session.ws_connect(stream_of(url)) as stream:
                 answers = [await stream.receive_json()]
             for path, body in posts:
                 token = {"X-Miniraft-Token": answers[0]["token"]}
-                async with session.post(url + path, json=body, headers=token) as response:
+                async with session.post(beside(url, path), json=body, headers=token) as response:
                     answers.append(await response.json())
             return answers
 
@@ -205,7 +205,7 @@ def test_compose_behind_a_published_port(tmp_path):
     words = (f"--endpoints=127.0.0.1:{free_port()}", "--compose-file=my five.yml", "--listen=0.0.0.0:0")
     with viewing(tmp_path, *words) as viewer:
         url = page_of(viewer)
-        viewer.wait_for("warning: the web UI has no login")
+        viewer.wait_for("warning: the web UI has no TLS")
         (hello,) = visit(url, host="localhost:8080")
         assert hello["source"] == "compose"
         assert hello["commands"]["kill"] == "docker compose -f 'my five.yml' kill {name}"

@@ -87,8 +87,9 @@ def command(
 
     The data is kept when the cluster is stopped, and the next start continues with it. On a
     terminal, a live view shows the members and reacts to single keys; otherwise, lines are
-    printed until SIGTERM or SIGINT. Both show the URL of the web UI, with a picture of
-    the members, a timeline, puts and gets, and scenarios to try.
+    printed until SIGTERM or SIGINT. Both show the link to the web UI, which has a picture of
+    the members, a timeline, puts and gets, and scenarios to try. The link has a secret, and
+    is also in the file `link` in the cluster's directory.
     """
     if context.invoked_subcommand is not None:
         return

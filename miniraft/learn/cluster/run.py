@@ -192,7 +192,8 @@ async def _run(
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, ask_to_stop)
-    async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as notice:
+    page = served_page(source, cluster.layout.directory, place, has_keys=has_keys)
+    async with control_server(supervisor), page as notice:
         try:
             view: Screen | PlainOutput = (
                 Screen(source, ask_to_stop, notice, help_) if interactive else PlainOutput(source)

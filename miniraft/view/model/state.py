@@ -104,7 +104,7 @@ class ClusterView(NamedTuple):
     directory: str  # with the members' data; empty if they are not the viewer's processes
     members: tuple[MemberView, ...]
     events: tuple[ViewEvent, ...] = ()  # oldest first
-    page_url: str = ""  # of the web UI, or empty
+    page_url: str = ""  # the link to the web UI, with its secret; or empty
     links: tuple[tuple[str, str], ...] = ()  # those that are cut
     sides: tuple[Side, ...] = ()  # empty unless a link is cut
     mismatch: str = ""  # a warning of several lines, if the endpoints belong to different clusters

@@ -1,20 +1,26 @@
 """Prints the state of the cluster as lines, for scripts and pipes. Their format is stable.
 
     member name=n1 pid=4242 client=https://127.0.0.1:2379 peer=https://127.0.0.1:2380
-    web url=http://127.0.0.1:2378/
+    web url=http://127.0.0.1:2378/?secret=6f1c09d2b7a84e35c0d1f2a3b4c5d6e7
     status alive=3/3 quorum=2 can-lose=1 leader=n1 term=2 members=n1:leader,n2:follower,n3:follower
     ready leader=n1 term=2
     event 07:01:02.123 n2   elected leader of term 3
     stopped
 
-`member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the web
+`member` lines are for the members that `miniraft cluster` starts with. The `web` line has the link to the web
 UI, and is missing if that is turned off. A `status` line is printed
 whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. If all
 of them refuse the viewer, it is `ready leader=- term=0`. An event of the whole cluster has `-` as its member.
+
+The link has a secret. So if the lines go to a file, that file is first made private. If that fails, as for
+another user's file, the secret is left out.
 """
 
 from __future__ import annotations
 
+import io
+import os
+import stat
 import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TextIO
@@ -54,6 +60,21 @@ def agrees(view: ClusterView) -> bool:
     return have_started and view.alive == view.voters and len(leaders) == 1 and view.leader is not None
 
 
+def _make_private(stream: TextIO) -> bool:
+    """Takes away other users' access to a stream that is a file. Returns False if they keep it."""
+    try:
+        descriptor = stream.fileno()
+    except io.UnsupportedOperation:
+        return True  # it is in memory
+    mode = os.fstat(descriptor).st_mode
+    if stat.S_ISREG(mode) and mode & 0o077:
+        try:
+            os.fchmod(descriptor, mode & 0o700)
+        except OSError:
+            return False
+    return True
+
+
 class PlainOutput:
     """Writes a line for each change."""
 
@@ -73,8 +94,8 @@ class PlainOutput:
     def _write_members(self) -> None:
         for line in self._source.offer.opening_lines():
             self.line(line)
-        if self._source.page_url:
-            self.line(f"web url={self._source.page_url}")
+        if link := self._source.page_url:
+            self.line(f"web url={link if _make_private(self._stream) else link.partition('?')[0]}")
 
     def changed(self, events: list[ViewEvent]) -> None:
         """Writes new events, and the status if it has changed."""

@@ -69,6 +69,7 @@ def render(
     head = [
         *(paint(part, _BOLD + _RED) for part in _wrapped(view.mismatch, width) if part),
         paint(_fit(_title(view), width), _BOLD),
+        *_link_lines(view.page_url, width),
         paint(_fit(_headline(view) + revision, width), _YELLOW if view.refusing else quorum_colour),
         *(paint(part, _YELLOW) for part in _wrapped(refusal_words(view), width) if part),
         *(paint(part, _YELLOW) for part in _wrapped(partition_words(view), width) if part),
@@ -95,12 +96,19 @@ def render(
 
 
 def _title(view: ClusterView) -> str:
-    page = f"; web UI: {view.page_url}" if view.page_url else ""
     count = sum(member.is_listed for member in view.members)
-    members = f"1 member{page}" if count == 1 else f"{count} members{page}"
+    members = "1 member" if count == 1 else f"{count} members"
     if view.directory:
         return f"miniraft cluster: {members} (in {view.directory})"
     return f"miniraft view: {members}"
+
+
+def _link_lines(link: str, width: int) -> list[str]:
+    """Returns the lines with the web UI's link. It is never cut off, because it ends with the secret."""
+    if not link:
+        return []
+    line = f"web UI: {link}"
+    return [line] if len(line) <= width else textwrap.wrap(link, max(width, 1))
 
 
 def _headline(view: ClusterView) -> str:

@@ -1,12 +1,14 @@
-"""Protects the web UI's server from requests of other web sites.
+"""Protects the web UI's server from other web sites, and from the other users of the machine.
 
-Browsers let any site send requests to 127.0.0.1. So:
+Any user can connect to 127.0.0.1, and browsers let any site send requests there. So:
 
 - `Host` must be this server's address. This stops DNS rebinding, where another name resolves to 127.0.0.1.
   A server that listens beyond loopback may be behind a forwarded port, so it takes any port and any IP
   address there, but no name other than `localhost`.
 - `Origin`, which browsers send with every POST and WebSocket, must be this page.
-- A POST must have the token that only this page receives, over its WebSocket.
+- A GET must have the secret of the link (`link.py`), unless it asks for a script, a style or the icon.
+- A POST must have the token that only this page receives, over its WebSocket, which is such a GET. The token
+  is new at each start, so that a page of an earlier start changes nothing.
 """
 
 from __future__ import annotations
@@ -74,12 +76,16 @@ def refusal(
         return Refusal(405, f"the method {method} is not supported; use GET or POST")
     if method != "POST":
         return None
-    given = headers.get(TOKEN_HEADER, "")
-    if not hmac.compare_digest(given.encode("utf-8", "replace"), token.encode()):
+    if not is_same_secret(headers.get(TOKEN_HEADER, ""), token):
         return Refusal(403, f"the header {TOKEN_HEADER} is missing or from an earlier start; reload the page")
     if headers.get("Content-Type", "").partition(";")[0].strip().lower() != "application/json":
         return Refusal(415, "the body must be JSON; send Content-Type: application/json")
     return None
+
+
+def is_same_secret(given: str, secret: str) -> bool:
+    """Compares a visitor's text with a secret, in a time that does not tell how much of it is right."""
+    return hmac.compare_digest(given.encode("utf-8", "replace"), secret.encode())
 
 
 def protecting_headers(port: int, page: bytes, names: frozenset[str] = frozenset()) -> dict[str, str]:

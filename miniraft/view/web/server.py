@@ -1,8 +1,8 @@
 """Serves the web UI of a source: its files, a WebSocket and its requests. `session.py` has the messages.
 
-GET  /        the HTML page; GET /NAME its scripts, styles and icon
-GET  /stream  WebSocket: first {"type": "hello"} with the whole state, then each change
-POST /NAME    a request of the web UI; POST /keys/NAME one of its key browser, see `key_routes.py`
+GET  /?secret=S        the HTML page; GET /NAME its scripts, styles and icon
+GET  /stream?secret=S  WebSocket: first {"type": "hello"} with the whole state, then each change
+POST /NAME             a request of the web UI; POST /keys/NAME one of its key browser, see `key_routes.py`
 
 A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
 Those for keys only read, and are not remembered.
@@ -28,8 +28,10 @@ from miniraft.view.model.requests import BadRequest
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
 from miniraft.view.sources.live import LiveSource
 from miniraft.view.sources.member_client import MAX_WAITING_REQUESTS
-from miniraft.view.web.guard import protecting_headers, refusal, valid_names
+from miniraft.view.web.guard import is_same_secret, protecting_headers, refusal, valid_names
 from miniraft.view.web.key_routes import PATHS, KeyRoutes
+from miniraft.view.web.link import SECRET_PARAMETER, issue_link, secret_of
+from miniraft.view.web.locked import locked_page
 from miniraft.view.web.session import Session
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 
     from miniraft.view.model.state import ViewEvent
     from miniraft.view.sources.source import Source
+    from miniraft.view.web.link import LinkFile
 
     Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -57,16 +60,22 @@ _TYPES = {
 
 
 class PageServer:
-    """The web UI's HTTP server. `is_anywhere`: it listens beyond loopback, see `guard.py`."""
+    """The web UI's HTTP server, for those who have `secret`.
+
+    `link_command` prints the link, if any command does. `is_anywhere`: it listens beyond loopback, see
+    `guard.py`.
+    """
 
     def __init__(
-        self, source: Source, port: int, *, is_anywhere: bool = False, has_keys: bool = True
+        self, source: Source, port: int, secret: str, link_command: str, *, is_anywhere: bool, has_keys: bool
     ) -> None:
         self._session = Session(source)
         self._keys = KeyRoutes(source) if has_keys and isinstance(source, LiveSource) else None
         self._history = source.model.history
         self._port = port
         self._is_anywhere = is_anywhere
+        self._secret = secret
+        self._link_command = link_command
         self._token = secrets.token_urlsafe(24)
         self._pages: dict[web.WebSocketResponse, asyncio.Event] = {}
         self._woken_at = 0  # the end of the history
@@ -108,6 +117,11 @@ class PageServer:
         )
         if refused is not None:
             return _reply(refused.status, ok=False, message=refused.text)
+        is_public = request.path in self._files and request.path != "/"
+        secret = request.query.get(SECRET_PARAMETER, "")
+        if request.method != "POST" and not is_public and not is_same_secret(secret, self._secret):
+            page = locked_page(self._link_command, has_secret=bool(secret))
+            return web.Response(status=403, text=page, content_type="text/html")
         try:
             return await handler(request)
         except BadRequest as error:
@@ -222,13 +236,23 @@ def _reply(status: int, *, ok: bool, message: str) -> web.Response:
 
 
 @contextlib.asynccontextmanager
-async def serving(source: Source, listener: socket.socket, *, has_keys: bool = True) -> AsyncIterator[None]:
-    """Serves the web UI on a socket from `listen` while the body runs, and sets `source.page_url`.
+async def serving(
+    source: Source, listener: socket.socket, link_file: LinkFile | None, *, has_keys: bool = True
+) -> AsyncIterator[None]:
+    """Serves the web UI on a socket from `listen` while the body runs. Its link is `source.page_url`.
 
-    `has_keys` enables the key browser.
+    Without a `link_file`, the link has a new secret. `has_keys` enables the key browser. Raises ClusterError.
     """
     host, port = listener.getsockname()[:2]
-    server = PageServer(source, port, is_anywhere=host != LOOPBACK, has_keys=has_keys)
+    try:
+        link = issue_link(_address_for_browser(host, port), link_file)
+    except ClusterError:
+        listener.close()
+        raise
+    command = link_file.command if link_file else ""
+    server = PageServer(
+        source, port, secret_of(link), command, is_anywhere=host != LOOPBACK, has_keys=has_keys
+    )
     runner = web.AppRunner(
         server.application(),
         access_log=None,
@@ -240,11 +264,15 @@ async def serving(source: Source, listener: socket.socket, *, has_keys: bool = T
     try:
         await web.SockSite(runner, listener).start()
         source.observers.append(server.changed)
-        host = {"0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)  # noqa: S104
-        source.page_url = f"http://[{host}]:{port}/" if ":" in host else f"http://{host}:{port}/"
+        source.page_url = link
         yield
     finally:
         await runner.cleanup()
+
+
+def _address_for_browser(host: str, port: int) -> str:
+    host = {"0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)  # noqa: S104
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def listen(port: int, host: str = LOOPBACK) -> socket.socket:

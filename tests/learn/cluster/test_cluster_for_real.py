@@ -35,7 +35,7 @@ def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path)
             shown = [Path(f"/proc/{pid}/cmdline").read_text() for pid in cluster.pids()]
             assert [text.split()[:2] for text in shown] == [["miniraft", f"--name=n{n}"] for n in (1, 2, 3)]
         assert "https://127.0.0.1:" + base in cluster.lines[0]
-        assert f"web url=http://127.0.0.1:{port}/" in cluster.lines
+        cluster.wait_for(rf"^web url=http://127.0.0.1:{port}/\?secret=[0-9a-f]{{32}}$")
 
         before = len(cluster.lines)
         assert f"{leader} killed: kill -9" in miniraft(tmp_path, "kill", leader).stdout
@@ -371,7 +371,7 @@ def test_the_live_view_in_a_terminal(tmp_path):
         leader, term = found[1], found[2]
         assert "k kill -9" in tmux.screen(), "the keys are on the screen"
         assert 'in another terminal: eval "$(.venv/bin/miniraft cluster env)"' in tmux.screen()
-        tmux.wait_for(r"3 members; web UI: http://127\.0\.0\.1:\d+/")
+        tmux.wait_for(r"web UI: http://127\.0\.0\.1:\d+/\?secret=[0-9a-f]{32}")
         tmux.run("send-keys", "k")
         tmux.wait_for("> k  kill which member")
         tmux.run("send-keys", leader)

@@ -18,8 +18,10 @@ from miniraft.learn.lab.extension import Kubernetes
 from miniraft.local.cluster import LocalCluster
 from miniraft.local.layout import WebPort
 from miniraft.local.state import ClusterError
+from miniraft.view.web.link import secret_of
 from tests.learn.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
+from tests.support.local_cluster import beside
 from tests.support.processes import fork_server
 
 
@@ -99,8 +101,8 @@ async def test_it_runs_with_the_cluster_in_the_terminal_and_on_the_page(tmp_path
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS), [lamp])
     async with (
         control_server(supervisor),
-        served_page(supervisor.source, WebPort(layout.page_port)),
-        aiohttp.ClientSession(supervisor.source.page_url) as session,
+        served_page(supervisor.source, tmp_path, WebPort(layout.page_port)),
+        aiohttp.ClientSession(beside(supervisor.source.page_url, "")) as session,
     ):
         await supervisor.start()
         try:
@@ -108,7 +110,9 @@ async def test_it_runs_with_the_cluster_in_the_terminal_and_on_the_page(tmp_path
             assert (await asyncio.to_thread(ask, tmp_path, "remove", "lamp"))["message"] == "lamp: remove"
             status = await asyncio.to_thread(ask, tmp_path, "status")
             assert (status["status"]["lamp"], status["message"][-14:]) == ({"on": True}, "the lamp is on")
-            async with session.ws_connect("/stream") as stream:
+            async with session.ws_connect(
+                "/stream", params={"secret": secret_of(supervisor.source.page_url)}
+            ) as stream:
                 hello = await stream.receive_json()
             assert "lamp" in [record["kind"] for record in hello["records"]]
             assert await (await session.get(hello["modules"][0])).text() == "// lamp"

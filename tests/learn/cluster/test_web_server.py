@@ -5,6 +5,7 @@ import contextlib
 import functools
 import json
 import socket
+from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
@@ -19,6 +20,7 @@ from miniraft.view.model.records import History
 from miniraft.view.web import server as web_server
 from tests.learn.cluster.helpers import STUBS, async_test
 from tests.support.free_ports import free_ports
+from tests.support.local_cluster import beside, stream_of
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
 from tests.support.waiting import eventually
@@ -38,7 +40,7 @@ class Page:
 
     @contextlib.asynccontextmanager
     async def stream(self, **headers):
-        async with self.session.ws_connect(self.url + "stream", headers=headers) as stream:
+        async with self.session.ws_connect(stream_of(self.url), headers=headers) as stream:
             yield stream
 
     async def hello(self):
@@ -49,13 +51,14 @@ class Page:
         return message
 
     async def get(self, path="", **headers):
-        async with self.session.get(self.url + path, headers=headers) as response:
+        query = "?" + self.url.partition("?")[2]
+        async with self.session.get(beside(self.url, path) + query, headers=headers) as response:
             return response.status, await response.text(), response.headers
 
     async def post(self, path, body, **headers):
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         own = {"X-Miniraft-Token": self.token, "Content-Type": "application/json"}
-        async with self.session.post(self.url + path, data=content, headers=own | headers) as response:
+        async with self.session.post(beside(self.url, path), data=content, headers=own | headers) as response:
             text = await response.text()
             return response.status, json.loads(text) if text.startswith("{") else text
 
@@ -64,7 +67,7 @@ class Page:
 async def page(directory, nodes=3, tls=False):
     layout = prepare(Options(directory / "cluster", nodes, free_ports(2 * nodes + 1)[0] + 1, tls))
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
-    async with served_page(supervisor.source, WebPort(layout.page_port, chosen=True)):
+    async with served_page(supervisor.source, layout.directory, WebPort(layout.page_port, chosen=True)):
         await supervisor.start()
         async with aiohttp.ClientSession() as session:
             try:
@@ -102,7 +105,7 @@ async def test_other_sites_and_bad_input_are_refused(directory):
     async with page(directory, 1) as browser:
         await browser.hello()
         kill = {"command": "kill", "member": "n1"}
-        port = browser.url.rsplit(":", 1)[1].strip("/")
+        port = urlsplit(browser.url).port
         assert (await browser.get(Host=f"evil.example:{port}"))[0] == 421
         assert (await browser.get("app.js", Host="evil.example"))[0] == 421
         assert (await browser.get(Host=f"localhost:{port}"))[0] == 200
@@ -134,7 +137,7 @@ async def test_a_page_gets_the_full_history_and_then_updates(directory):
         assert hello["members"][0]["start"].startswith("miniraft --name=n1 --data-dir=")
         kinds = {record["kind"] for record in hello["records"]}
         assert {"process", "answer", "event"} <= kinds
-        async with browser.stream(Origin=browser.url.rstrip("/")) as stream:
+        async with browser.stream(Origin=beside(browser.url, "").rstrip("/")) as stream:
             await stream.receive_json()
             status, answer = await browser.post("member", {"command": "kill", "member": "n2"})
             assert (status, answer["ok"]) == (200, True)
@@ -230,7 +233,7 @@ async def test_a_page_that_missed_records_gets_the_full_history_again(directory,
 
 
 async def served_url(supervisor, place):
-    async with served_page(supervisor.source, place) as notice:
+    async with served_page(supervisor.source, supervisor.cluster.layout.directory, place) as notice:
         return supervisor.source.page_url, notice
 
 
@@ -244,7 +247,7 @@ def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(directory)
     assert served(has_page=False) == ("", "")
     with socket.create_server(("127.0.0.1", layout.page_port)):
         url, notice = served()
-        port = int(url.removeprefix("http://127.0.0.1:").removesuffix("/"))
+        port = int(url.removeprefix("http://127.0.0.1:").partition("/")[0])
         assert port not in (0, layout.page_port)
         assert notice == f"port {layout.page_port} is in use: this cluster's web UI is on port {port}"
         with pytest.raises(ClusterError, match=r"cannot be used: .*; choose another --web-port, or --no-web"):

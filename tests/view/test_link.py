@@ -1,0 +1,150 @@
+"""The web UI serves only those who have its link, and the link stays out of files that others can read."""
+
+import contextlib
+import errno
+import os
+import re
+import stat
+import subprocess
+import urllib.error
+import urllib.request
+from types import SimpleNamespace
+
+import aiohttp
+import pytest
+
+from miniraft.local.state import ClusterError
+from miniraft.view.sources.source import Offer
+from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.web.link import LinkFile, issue_link, secret_of
+from miniraft.view.web.locked import locked_page
+from tests.support.browser import running_browser, wait_for_text
+from tests.support.free_ports import free_port, free_ports
+from tests.support.local_cluster import ENVIRONMENT, beside, hello_of, running
+from tests.support.patience import PATIENCE_SECONDS
+
+LINK = f"http://127.0.0.1:2378/?secret={'5a' * 16}"
+
+
+def link_of(program):
+    return program.wait_for("^web url=").removeprefix("web url=")
+
+
+def viewing(directory, *words):
+    return running(directory, f"--endpoints=127.0.0.1:{free_port()}", *words, command="view")
+
+
+def get(url):
+    try:
+        with urllib.request.urlopen(url, timeout=PATIENCE_SECONDS) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.status, error.read().decode()
+
+
+def test_only_the_link_opens_the_page_and_its_stream(tmp_path):
+    with viewing(tmp_path, "--listen=0") as viewer:
+        link = link_of(viewer)
+        address, secret = beside(link, ""), secret_of(link)
+        assert get(link)[0] == 200
+        assert hello_of(link)["token"]
+        for query in ("", "?secret=", "?secret=%ff", f"?secret={secret[:-1]}", f"?secret={secret}0"):
+            status, text = get(address + query)
+            assert status == 403, query
+            assert "miniraft view</b> has printed" in text
+            assert secret not in text
+            with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
+                hello_of(address + query)
+
+
+def test_a_view_keeps_its_link_in_the_file_that_a_second_view_shows(tmp_path, monkeypatch):
+    file = tmp_path / "link"
+    monkeypatch.setitem(ENVIRONMENT, "MINIRAFT_LINK_FILE", str(file))
+    monkeypatch.setitem(ENVIRONMENT, "MINIRAFT_LINK_ADDRESS", "127.0.0.1:8080")
+    port = free_port()
+    with viewing(tmp_path, f"--listen={port}", "--compose") as viewer:
+        link = link_of(viewer)
+        assert link.startswith("http://127.0.0.1:8080/?secret=")
+        assert get(link.replace(":8080/", f":{port}/"))[0] == 200
+        assert f"<code>docker compose exec view cat {file}</code>" in get(f"http://127.0.0.1:{port}/")[1]
+    with viewing(tmp_path, "--no-web") as second:
+        assert link_of(second) == link
+
+
+def test_a_secret_is_new_unless_the_file_has_one(tmp_path):
+    assert issue_link("127.0.0.1:1", None) != issue_link("127.0.0.1:1", None)
+    file = LinkFile(tmp_path / "link", "")
+    first = issue_link("127.0.0.1:1", file)
+    assert stat.S_IMODE(file.path.stat().st_mode) == 0o600
+    moved = issue_link("[::1]:2", file)
+    assert moved == file.read() == f"http://[::1]:2/?secret={secret_of(first)}"
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"http://127.0.0.1:1/?secret=", LINK[:-1].encode()])
+def test_a_damaged_file_gets_a_whole_new_secret(tmp_path, content):
+    file = LinkFile(tmp_path / "link", "")
+    file.path.write_bytes(content)
+    assert re.fullmatch("[0-9a-f]{32}", secret_of(issue_link("127.0.0.1:1", file)))
+    assert file.read()
+
+
+def test_a_file_that_cannot_be_used_is_named(tmp_path):
+    with pytest.raises(ClusterError, match=r"cannot write the web UI's link to .*missing/link: No such"):
+        issue_link("127.0.0.1:1", LinkFile(tmp_path / "missing" / "link", ""))
+    with pytest.raises(ClusterError, match=r"cannot read the web UI's link in .*: Is a directory"):
+        issue_link("127.0.0.1:1", LinkFile(tmp_path, ""))
+
+
+def test_the_command_stays_text():
+    assert "<code>cat &lt;b&gt;/link</code>" in locked_page("cat <b>/link", has_secret=False)
+
+
+def write_plain_output(log):
+    with log.open("w") as stream:
+        log.chmod(0o644)
+        with PlainOutput(SimpleNamespace(offer=Offer(), page_url=LINK), stream).shown():
+            pass
+    return log.read_text().splitlines()[0]
+
+
+def test_a_log_file_becomes_private_before_it_gets_the_link(tmp_path):
+    assert write_plain_output(tmp_path / "log") == f"web url={LINK}"
+    assert stat.S_IMODE((tmp_path / "log").stat().st_mode) == 0o600
+
+
+def test_a_log_file_that_stays_open_to_others_does_not_get_the_secret(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(errno.EPERM, "another user's file")
+
+    monkeypatch.setattr(os, "fchmod", refuse)
+    assert write_plain_output(tmp_path / "log") == "web url=http://127.0.0.1:2378/"
+
+
+@pytest.mark.programs
+def test_in_a_browser_the_page_leads_to_the_link_which_outlasts_a_restart(tmp_path):
+    port = free_ports(3)[0]
+    words = ("--nodes=1", "--no-tls", f"--base-port={port + 1}", "--data-dir=my cluster")
+    with running_browser() as browser, contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(1000 * PATIENCE_SECONDS)
+        with running(tmp_path, *words) as cluster:
+            link = link_of(cluster)
+            page.goto(f"http://127.0.0.1:{port}/")
+            wait_for_text(page, ".locked p", "The web UI needs a secret")
+            printed = subprocess.check_output(["sh", "-c", page.inner_text("code")], text=True)
+            assert printed == f"{link}\n"
+            page.goto(link)
+            page.get_by_role("link", name="Keys").click()
+            page.reload()
+            wait_for_text(page, "#leads", "n1 leads in term")
+            assert page.context.cookies() == []
+            assert cluster.stop() == 0
+        wait_for_text(page, "#mode", "not connected")
+        with running(tmp_path, *words) as cluster:
+            assert link_of(cluster) == link
+            wait_for_text(page, "#leads", "n1 leads in term")
+            assert cluster.stop() == 0
+        (tmp_path / "my cluster" / "link").unlink()
+        with running(tmp_path, *words) as cluster:
+            wait_for_text(page, ".locked p", "The secret in this address is wrong or out of date")
+            assert cluster.stop() == 0
