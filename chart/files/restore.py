@@ -14,9 +14,11 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
+from operator import itemgetter
 from pathlib import Path
 
-BACKUP = re.compile(r"etcd-[0-9a-f]{16}-(\d{8}T\d{6}\.\d{6}Z)-rev(\d+)\.db")
+BACKUP = re.compile(r"etcd-(?P<cluster>[0-9a-f]{16})-(?P<time>\d{8}T\d{6}\.\d{6}Z)-rev(?P<revision>\d+)\.db")
 RECORD, FINGERPRINT = "restored-from", "restored-files"  # in the data directory
 HASH_BYTES = 32  # at the end of a snapshot
 
@@ -89,14 +91,14 @@ class Bucket(Directory):
 
     @contextmanager
     def _explaining(self, action: str) -> Iterator[None]:
-        from boto3.exceptions import Boto3Error
-        from botocore.exceptions import BotoCoreError, ClientError
-
         try:
             yield
-        except (Boto3Error, BotoCoreError, ClientError, ValueError) as error:
+        except Exception as error:  # boto3's errors have no common class
+            if isinstance(error, OSError) and error.errno:  # of the local disk, which `main` explains
+                raise
+            cause = "the server keeps redirecting" if isinstance(error, RecursionError) else error
             sys.exit(
-                f"Could not {action}: {error}\nCheck restore.s3.url. restore.s3.secret needs "
+                f"Could not {action}: {cause}\nCheck restore.s3.url. restore.s3.secret needs "
                 "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for a server other than Amazon's, "
                 "AWS_ENDPOINT_URL; AWS_DEFAULT_REGION there sets the region. restore.s3.caSecret has a "
                 "private CA."
@@ -113,6 +115,25 @@ def is_intact(file: Path) -> bool:
         return opened.read() == digest.digest()
 
 
+def check_newest_is_meant(found: list[re.Match[str]], place: str) -> None:
+    """Exits unless the backups, which are in order of time, belong to one history."""
+    newest = {match["cluster"]: match[0] for match in found}
+    if len(newest) > 1:
+        problem = (
+            f"Nothing was restored, because {place} has backups of {len(newest)} clusters. Name the backup "
+            "that you want in restore.file. These are the newest of each cluster:"
+        )
+        sys.exit("\n  ".join([problem, *newest.values()]))
+    before_falls = [old[0] for old, new in pairwise(found) if int(new["revision"]) < int(old["revision"])]
+    if before_falls:
+        problem = (
+            f"Nothing was restored, because the revision of the backups in {place} has gone back, as it does "
+            "when a cluster starts empty. Name the backup that you want in restore.file:"
+        )
+        choices = [f"{name} (the last one before the revision went back)" for name in before_falls]
+        sys.exit("\n  ".join([problem, *choices, f"{found[-1][0]} (the newest)"]))
+
+
 def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | None, list[str]]:
     """Chooses the backup to restore: `place` if it is a file, or else the newest intact one in it.
 
@@ -120,7 +141,8 @@ def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | No
     """
     if source.is_file(place):
         return place, None if place == restored else source.fetch(place), []
-    found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=lambda match: match[1])
+    found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=itemgetter("time"))
+    check_newest_is_meant(found, place)
     warnings = []
     while found:
         newest = found.pop()
@@ -129,11 +151,6 @@ def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | No
         if file is not None and not is_intact(file):
             warnings.append(f"Warning: {location} is damaged, and was left out.")
             continue
-        if ahead := [match[0] for match in found if int(match[2]) > int(newest[2])]:
-            warnings.append(
-                f"Warning: the older {ahead[-1]} has a later revision. If the cluster had started empty "
-                "since then, restore again with that name in restore.file."
-            )
         return location, file, warnings
     problem = (
         f"Found no intact backup in {place}. Name the directory that the backup job has written to, as in "

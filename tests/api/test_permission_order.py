@@ -338,7 +338,10 @@ def test_a_certificate_names_the_user_only_with_its_flag_and_without_a_token(
 
 
 # On a member that is behind -------------------------------------------------------------------
-@pytest.mark.parametrize(("name", "fields"), CHANGES + CHANGES_CHECKED_AT_APPLY + LINEARIZABLE_READS)
+@pytest.mark.parametrize(
+    ("name", "fields"),
+    [*CHANGES, *CHANGES_CHECKED_AT_APPLY, *LINEARIZABLE_READS, ("Maintenance/Snapshot", {})],
+)
 def test_a_member_catches_up_before_it_trusts_a_token(member, name, fields):
     catch_up = member.fall_behind()
     _, responses = member.ask(name, fields, "root")
@@ -350,6 +353,8 @@ def test_a_member_catches_up_before_it_trusts_a_token(member, name, fields):
 @pytest.mark.parametrize(("name", "fields"), LOCAL_FOR_ROOT + LOCAL_FOR_USERS)
 def test_local_requests_are_admitted_without_a_majority(member, name, fields):
     member.fall_behind()
+    if name == "Maintenance/Snapshot":  # as long as the member knows a leader, it first tries to catch up
+        member.service.lose_leader()
     _, responses = member.ask(name, fields, "root")
     member.host.pass_time(0)
     assert responses

@@ -40,19 +40,26 @@ def test_it_takes_the_newest_intact_backup_and_can_be_repeated(tmp_path):
     code, output = restore()
     assert (code, "Found no intact backup" in output) == (1, True)
 
-    for file in (name(1, 1), name(2, 7, cluster=2), name(3, 5), "zzz.db"):
+    for file in (name(1, 1), name(3, 5), "zzz.db"):
         (backups / file).write_bytes(snapshot)
+    for other, cause in ((name(2, 3, cluster=2), "backups of 2 clusters"), (name(2, 7), "has gone back")):
+        (backups / other).write_bytes(snapshot)
+        code, output = restore()
+        assert (code, (volume / "data").exists()) == (1, False)
+        assert [text for text in (cause, "restore.file", other, name(4, 9)) if text not in output] == []
+        (backups / other).unlink()
+
     code, output = restore()
     assert (code, f"Restoring {backups / name(3, 5)}" in output) == (0, True), output
     record = (volume / "data" / "restored-from").read_text()
     assert f"{name(4, 9)} is damaged" in record
-    assert f"the older {name(2, 7, cluster=2)} has a later revision" in record
     code, output = restore()
     assert (code, "An earlier attempt has completed that" in output) == (0, True)
 
     code, output = restore(backups / "mistyped.db")
     assert (code, "no such file" in output) == (1, True)
     assert (volume / "data" / "restored-from").read_text() == record
+    (backups / name(2, 3, cluster=2)).write_bytes(snapshot)
     assert restore(backups / "zzz.db")[0] == 0
     assert (volume / "data" / "restored-from").read_text() == f"{backups / 'zzz.db'}\n"
 

@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,9 @@ from miniraft.cli import snapshots
 from miniraft.client import Client, rpcs
 from miniraft.client import messages as pb
 from miniraft.testing import Etcd, EtcdCluster
+from miniraft.tools.backup import command
 from miniraft.tools.backup.retention import backups_in
+from tests.documentation.pages import recipe
 from tests.support.etcdctl import run_ours, running
 from tests.support.s3 import running_s3
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
@@ -139,6 +142,23 @@ def test_a_cluster_that_lost_its_data_does_not_push_out_its_backups(member, tmp_
     done = back_up(member.endpoint, tmp_path, "--keep=1")
     assert f"{precious} has a later revision than the cluster" in done.error_text
     assert [backup.revision for backup in backups_in(names(tmp_path))] == [2, 1]
+    for _ in range(2):
+        member.client.put("heartbeat", "1")
+        done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert f"{precious} is not deleted" in done.error_text
+    assert [backup.revision for backup in backups_in(names(tmp_path))] == [2, 1, 3]
+
+
+def test_the_manuals_alert_fires_without_a_recent_backup(member, tmp_path):
+    def is_alerting():
+        return subprocess.run(["sh", "-c", recipe("backups.md", "-mmin")], cwd=tmp_path).returncode != 0
+
+    assert is_alerting()
+    assert back_up(member.endpoint, tmp_path / "backups").code == 0
+    assert not is_alerting()
+    (file,) = (tmp_path / "backups").iterdir()
+    os.utime(file, (0, file.stat().st_mtime - 27 * 3600))
+    assert is_alerting()
 
 
 def test_a_full_cluster_is_backed_up_and_a_corrupt_one_is_not(member, tmp_path):
@@ -196,6 +216,25 @@ def test_every_reports_an_outage_and_goes_on(member, tmp_path):
         run.process.terminate()
         assert run.process.wait() == 128 + signal.SIGTERM
     assert len(backups_in(names(target))) == len(names(target))
+
+
+def test_every_ends_after_ten_minutes_of_failures_in_a_row(member, tmp_path, monkeypatch):
+    target, minutes = tmp_path / "disk" / "backups", []
+    target.parent.mkdir()
+
+    def pass_a_minute(_seconds):
+        minutes.append(len(minutes) + 1)
+        assert len(minutes) < 30
+        if len(minutes) in (1, 9):
+            target.parent.rename(tmp_path / "unmounted")
+        if len(minutes) == 8:
+            (tmp_path / "unmounted").rename(target.parent)
+
+    monkeypatch.setattr(command, "clock", lambda: 60 * len(minutes))
+    monkeypatch.setattr(command, "time", SimpleNamespace(sleep=pass_a_minute))
+    done = back_up(member.endpoint, target, "--every=1m")
+    assert (done.code, minutes[-1], done.out.count(b"Saved and verified")) == (1, 19, 2)
+    assert "Giving up, because backups have failed for 10m0s." in done.error_text
 
 
 def _refusing_checksums():

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniraft.member.start.revision_bump import choose_bump
 from miniraft.tools.backup.retention import Backup, Keep, backups_in, parse_keep, parse_period, prune
 
 NEW = Backup(7, datetime(2030, 1, 10, tzinfo=UTC), 100)
@@ -21,7 +22,7 @@ def earlier(days, revision=50, cluster_id=7):
 )
 def test_a_backup_stays_by_number_or_by_age(keep, expired_days):
     found = [earlier(2), NEW, earlier(9), earlier(1), earlier(3)]
-    assert prune(found, NEW, parse_keep(keep)) == ([earlier(days) for days in expired_days], [])
+    assert prune(found, NEW, parse_keep(keep)) == ([earlier(days) for days in expired_days], [], [])
 
 
 def test_the_new_backup_stays_although_the_clock_went_back():
@@ -30,7 +31,55 @@ def test_the_new_backup_stays_although_the_clock_went_back():
 
 def test_backups_of_other_clusters_and_with_later_revisions_stay_and_do_not_count():
     found = [NEW, earlier(1, cluster_id=8), earlier(2, revision=101), earlier(3), earlier(4)]
-    assert prune(found, NEW, Keep(2)) == ([earlier(4)], [earlier(2, revision=101)])
+    assert prune(found, NEW, Keep(2)) == ([earlier(4)], [earlier(2, revision=101)], [])
+
+
+def bumped(days):
+    """Returns the revision of a cluster that is restored this many days after the first of `nightly`."""
+    return choose_bump(1, (NEW.time + timedelta(days=days)).timestamp()).revision
+
+
+def nightly(revisions, keep):
+    """Makes a backup of each revision, and returns the revisions of those that are left."""
+    stored = []
+    for day, revision in enumerate(revisions):
+        stored.append(earlier(-day, revision))
+        expired = prune(stored, stored[-1], parse_keep(keep)).expired
+        stored = [backup for backup in stored if backup not in expired]
+    return [backup.revision for backup in stored]
+
+
+@pytest.mark.parametrize("keep", ["1", "12h"])
+@pytest.mark.parametrize(
+    ("revisions", "left"),
+    [
+        ([40, 60, 5, 10, 70, 80, 90], [60, 5, 90]),
+        ([40, 60, 5, 10, 3, 70, 80], [60, 5, 10, 3, 80]),
+        ([40, 60, bumped(1.5), bumped(1.5) + 5, bumped(1.5) + 9], [60, bumped(1.5) + 9]),
+        ([40, 60, 10**9 + 70, 10**9 + 80, 10**9 + 90], [60, 10**9 + 90]),
+        ([bumped(-0.01), bumped(0.01), bumped(0.01) + 5], [bumped(-0.01), bumped(0.01) + 5]),
+        ([bumped(-1) + day * 10**8 for day in range(5)], [bumped(-1) + 4 * 10**8]),
+    ],
+    ids=["emptied", "emptied twice", "restored", "bumped by hand", "restored again at once", "only busy"],
+)
+def test_the_last_backup_before_a_loss_never_expires(revisions, left, keep):
+    assert nightly(revisions, keep) == left
+
+
+def test_the_first_backup_after_a_loss_expires_once_the_last_before_it_is_gone():
+    before, after = earlier(3, 60), earlier(2, 5)
+    assert prune([before, after], NEW, Keep(1)) == ([], [], [before])
+    assert prune([after], NEW, Keep(1)) == ([after], [], [])
+
+
+@pytest.mark.parametrize("text", ["6m", "7,6m", "1.5m", "+6m", "6M", "6mo", "1y"])
+def test_what_may_mean_months_is_refused_with_the_way_to_write_them(text):
+    with pytest.raises(ValueError, match=r"months.* 180d"):
+        parse_keep(text)
+
+
+def test_minutes_can_be_written_unambiguously():
+    assert (parse_keep("360s"), parse_keep("1h30m"), parse_period("6m")) == (Keep(1, 360), Keep(1, 5400), 360)
 
 
 def steps_of_run(stored, new, keep, is_intact):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from miniraft.api.current_rules import confirm_root
@@ -132,6 +133,7 @@ async def snapshot(call: StreamCall) -> None:
     """Sends all data in etcd's file format, in pieces. As in etcd, the responses have no header."""
     await call.receive(rpc.SnapshotRequest)
     await call.require_root()
+    await _catch_up_if_possible(call)
     await _wait_for_other_backups(call)
     host, backups = call.service.host, call.context.backups
     file = host.open_snapshot()
@@ -146,6 +148,18 @@ async def snapshot(call: StreamCall) -> None:
     finally:
         del backups[call]
         file.close()
+
+
+async def _catch_up_if_possible(call: StreamCall) -> None:
+    """Waits until this member has every acknowledged write, for clients that do not confirm their snapshot.
+
+    Without quorum, the snapshot is sent all the same. This member may be the survivor of a disaster, and
+    etcdctl has no way to say that it wants the data as it is.
+    """
+    if call.service.member.raft.leader:
+        with suppress(EtcdError):
+            await call.service.read_index()
+        await call.require_root()  # the user may have lost the role meanwhile
 
 
 async def _wait_for_other_backups(call: StreamCall) -> None:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.revision_clock import MIN_BUMP, revision_at
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import NUMBER, load_number
 from miniraft.pb.log_pb2 import BumpRevision
@@ -31,12 +32,9 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 _MARK_KEY = b"bumpRevisionAfter"  # in Bucket.META
-_EPOCH_SECONDS = 1_735_689_600  # 2025-01-01
-_REVISIONS_PER_SECOND = 100_000  # more than a cluster writes, so that its revision never overtakes the clock
 # Lua prints numbers from 10**14 on with an exponent. The clock gets here in 2053, and the rest is left for
 # writes, and for bumps without a usable clock.
 _MAX_BY_CLOCK = 9 * 10**13
-_MIN_AMOUNT = 10**9
 _AMOUNT_SPREAD = 10**11  # the clock passes through this many revisions in 11 days
 
 
@@ -57,10 +55,10 @@ def choose_bump(revision: int, unix_seconds: float) -> Bump:
     If the time is of no use, at least a billion is added. The amount still varies with the clock, so that
     two restores of one backup are unlikely to use the same revisions.
     """
-    by_clock = int((unix_seconds - _EPOCH_SECONDS) * _REVISIONS_PER_SECOND)
-    if max(revision, _MIN_AMOUNT) < by_clock <= _MAX_BY_CLOCK:
+    by_clock = revision_at(unix_seconds)
+    if max(revision, MIN_BUMP) < by_clock <= _MAX_BY_CLOCK:
         return Bump(by_clock, is_by_clock=True)
-    return Bump(revision + _MIN_AMOUNT + by_clock % _AMOUNT_SPREAD, is_by_clock=False)
+    return Bump(revision + MIN_BUMP + by_clock % _AMOUNT_SPREAD, is_by_clock=False)
 
 
 def mark_for_bump(store: Store, after_index: int = 0) -> None:

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from miniraft.cli.failure import CommandError, bad_arguments
+from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
 from miniraft.common import system
 from miniraft.common.program import install_command
 
@@ -26,6 +26,11 @@ _S3_ADVICE = {  # by words of the error, in any case; the first that fits counts
         "If the server wants the bucket in the host name, set addressing_style in the AWS config file: see"
         " docs/operating/backups.md#s3."
     ),
+    "RecursionError": "Check AWS_ENDPOINT_URL: the server may want https://, or another host name.",
+    "ResponseParserError": "Check AWS_ENDPOINT_URL: what answers there does not seem to be an S3 server.",
+    "credentials are still expired": (
+        "The temporary credentials have expired. Get new ones, together with their AWS_CREDENTIAL_EXPIRATION."
+    ),
     "region": "Set AWS_DEFAULT_REGION to the bucket's region.",
     "checksum|md5|content-?sha256": (
         f"Servers differ in the checksums that they take. Try {_CHECKSUMS}=when_required, or, for a bucket"
@@ -33,6 +38,7 @@ _S3_ADVICE = {  # by words of the error, in any case; the first that fits counts
     ),
     "credential|AccessKey|Signature|Token": (
         "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for temporary credentials, AWS_SESSION_TOKEN."
+        " If they are not set, check the AWS credentials file."
     ),
     "NoSuchBucket|AccessDenied": "The bucket must exist, and allow listing, writing, reading and deleting.",
     "Forbidden": "Check the credentials, and that the bucket allows listing, writing, reading and deleting.",
@@ -182,14 +188,15 @@ class Bucket(Target):
 
     @contextmanager
     def _explaining(self, action: str) -> Iterator[None]:
-        from boto3.exceptions import Boto3Error
-        from botocore.exceptions import BotoCoreError, ClientError
-
         try:
             yield
-        except (Boto3Error, BotoCoreError, ClientError, ValueError) as error:
+        except (CommandError, SilentExit):
+            raise
+        except Exception as error:  # noqa: BLE001 (boto3's errors have no common class)
             cause = " ".join(str(error).split())
             cause = re.sub("(Invalid header value).*", r"\1", cause)  # the value has credentials
+            if isinstance(error, RecursionError):  # botocore follows redirects without a limit
+                cause = "the server keeps redirecting the request"
             message = f"could not {action} {self.locate('')}: {cause}"
             raise CommandError(message, notes=_s3_advice(error)) from None
 
@@ -214,6 +221,8 @@ def _evidence(error: Exception) -> str:
         if isinstance(candidate, ClientError):
             answer = candidate.response.get("Error", {})
             return re.sub(r"arn:\S+", "", f"{answer.get('Code')} {answer.get('Message')}")
+    if type(error) is RuntimeError:  # botocore has no class for expired credentials
+        return str(error)
     return type(error).__name__
 
 

@@ -1,4 +1,7 @@
-"""At most four backups are sent at a time, and only a client that reads nothing loses its place."""
+"""At most four backups are sent at a time, and only a client that reads nothing loses its place.
+
+A member catches up before it sends one, if it can.
+"""
 
 from unittest.mock import Mock
 
@@ -6,6 +9,7 @@ import pytest
 
 from miniraft.api.direct import DirectStreamCall
 from miniraft.common.tasks import InlineFuture
+from miniraft.errors import TimedOut
 from miniraft.pb.rpc_pb2 import SnapshotRequest, SnapshotResponse
 from tests.api.test_direct import Client
 
@@ -41,3 +45,17 @@ def test_a_backup_is_ended_ten_seconds_after_its_last_read(client):
     assert client.errors == []
     client.host.pass_time(1)
     assert len(client.errors) == 1
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_a_backup_waits_for_a_read_index_but_does_not_need_one(client, has_quorum):
+    read_index = InlineFuture()
+    client.service.read_index = lambda: read_index
+    client.host.open_snapshot = opened = Mock(return_value=Mock(next=InlineFuture))
+    client.stream("/etcdserverpb.Maintenance/Snapshot", SnapshotRequest(), SnapshotResponse)
+    assert not opened.called
+    if has_quorum:
+        read_index.resolve(None)
+    else:
+        read_index.fail(TimedOut())
+    assert (opened.call_count, client.errors) == (1, [])

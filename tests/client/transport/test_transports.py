@@ -140,7 +140,7 @@ def test_a_write_in_progress_is_not_repeated_by_a_forked_child(plain, monkeypatc
 
 def test_a_connection_that_is_interrupted_while_it_reads_is_replaced(plain, monkeypatch):
     with Relay(plain) as relay, Client(relay.address, timeout=PATIENCE_SECONDS) as client:
-        chunks = client.maintenance.snapshot()
+        chunks = client.maintenance.snapshot(serializable=True)
         with monkeypatch.context() as patch:
             patch.setattr(sockets._Call, "data_received", Mock(side_effect=KeyboardInterrupt))
             with pytest.raises(KeyboardInterrupt):

@@ -62,8 +62,8 @@ def test_a_watch_carries_the_token_and_ends_on_the_member_when_it_is_closed(api,
 
 
 @pytest.mark.parametrize("client", OWN, indirect=True)
-def test_a_watch_requires_a_leader_but_a_snapshot_does_not(api, client):
-    with client.maintenance.snapshot() as chunks:
+def test_a_watch_requires_a_leader_but_a_serializable_snapshot_does_not(api, client):
+    with client.maintenance.snapshot(serializable=True) as chunks:
         chunks.next()
     with client.watch("a", start=1):
         snapshot, watch = api.streams[:2]

@@ -1,0 +1,57 @@
+"""Snapshots that are confirmed to have every acknowledged write.
+
+A member sends whatever data it has, even if it has been cut off from its cluster for days. But a member that
+has answered a linearizable read has applied every write that was acknowledged before that read. So the
+client reads first, and then asks the same member for the snapshot. That works with any etcd.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.client import messages as pb
+from miniraft.client import rpcs
+from miniraft.client.connection import Responses, metadata_for
+from miniraft.client.runtime.sync_or_async import Item, Mode
+from miniraft.client.transport.endpoints import Endpoints
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.client.connection import Connection
+
+
+def confirming_read() -> pb.RangeRequest:
+    """Returns a cheap linearizable read."""
+    return pb.RangeRequest(key=b"health", count_only=True)
+
+
+class Snapshot(Responses[Mode, Item]):
+    """The responses of a snapshot. Unless it is `serializable`, its member has confirmed it to be current."""
+
+    def __init__(
+        self, connection: Connection, read: Callable[[pb.SnapshotResponse], Item], *, serializable: bool
+    ) -> None:
+        super().__init__(connection, rpcs.SNAPSHOT, pb.SnapshotRequest(), read)
+        self._serializable = serializable
+
+    async def _receive(self, connection: Connection) -> bytes | None:
+        if self._stream is None and not self._serializable:  # each attempt may go to another member
+            connection = await self._confirm(connection)
+        return await super()._receive(connection)
+
+    async def _confirm(self, connection: Connection) -> Connection:
+        """Reads at the current endpoint, and returns a connection to it alone. Raises RpcFailure."""
+        assert self._retry is not None
+        connection.check_open()
+        self._token = await connection.token()
+        self._endpoint = connection.endpoints.current
+        await connection.transport.call(
+            self._endpoint,
+            rpcs.RANGE.path,
+            confirming_read().SerializeToString(),
+            metadata_for(self._token, needs_leader=True),
+            min(self._retry.attempt_timeout(connection.runtime.now()), connection.left),
+        )
+        # Another thread or task may switch the client to another endpoint at any time.
+        return connection._replace(endpoints=Endpoints([self._endpoint]))

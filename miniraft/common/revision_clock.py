@@ -1,0 +1,12 @@
+"""The clock from which a restored or forced cluster takes its revision (`member/start/revision_bump.py`)."""
+
+from __future__ import annotations
+
+MIN_BUMP = 10**9  # what a bump adds at least if the clock is of no use; etcd's manual suggests it too
+_EPOCH_SECONDS = 1_735_689_600  # 2025-01-01
+_REVISIONS_PER_SECOND = 100_000  # more than a cluster writes, so that its revision never overtakes the clock
+
+
+def revision_at(unix_seconds: float) -> int:
+    """Returns a time, counted in revisions."""
+    return int((unix_seconds - _EPOCH_SECONDS) * _REVISIONS_PER_SECOND)
