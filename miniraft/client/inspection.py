@@ -6,7 +6,7 @@ import ssl
 import time
 from contextlib import suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.certs.contexts import certificates_in
 from miniraft.certs.hosts import CertificateNames
@@ -16,7 +16,9 @@ from miniraft.common.fetch import Request
 from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
+
+    from cryptography import x509
 
     from miniraft.client.transport.certificates import File
 
@@ -30,15 +32,34 @@ class Certificate(NamedTuple):
     issuer: str
     hosts: str  # as a text
     covers: Callable[[str], bool]  # whether it is for this host
+    intermediates: tuple[Certificate, ...] = ()  # the CAs that a server has presented with it
 
 
-def _describe(encoded: bytes) -> Certificate:
+def _describe(encoded: bytes, others: Sequence[bytes] = ()) -> Certificate:
+    """Describes a certificate, and the intermediate CAs that it needs among `others`. Raises ValueError."""
+    from miniraft.certs.expiry import own_chain
     from miniraft.certs.reading import from_der
 
-    found = from_der(encoded)
+    readable = [from_der(encoded)]
+    for other in others:
+        with suppress(ValueError):
+            readable.append(from_der(other))
+    own, *intermediates = map(_summary, own_chain(readable))
+    return own._replace(intermediates=tuple(intermediates))
+
+
+def _summary(found: x509.Certificate) -> Certificate:
     names = CertificateNames(found)
     begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
     return Certificate(begins, ends, found.subject.rfc4514_string(), names.issuer, str(names), names.covers)
+
+
+def _presented(session: ssl.SSLObject | ssl.SSLSocket) -> Certificate:
+    """Describes the server's certificate after a handshake. Raises ValueError."""
+    inner: Any = getattr(session, "_sslobj", None)
+    chain = inner.get_unverified_chain() or ()  # public from Python 3.13 on
+    others = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in chain[1:]]
+    return _describe(session.getpeercert(binary_form=True) or b"", others)
 
 
 def certificates_of_file(file: File) -> Iterator[Certificate | ValueError]:
@@ -60,12 +81,12 @@ def certificate_at(
     """
     context = make_context(None, cert, key, verify=False)
     if only_looks:
-        return _describe(_look_at(url, context, timeout_seconds))
+        return _look_at(url, context, timeout_seconds)
     with secure(connect(url, timeout_seconds), url, context, timeout_seconds) as connection:
-        return _describe(connection.getpeercert(binary_form=True) or b"")
+        return _presented(connection)
 
 
-def _look_at(url: str, context: ssl.SSLContext, timeout_seconds: float) -> bytes:
+def _look_at(url: str, context: ssl.SSLContext, timeout_seconds: float) -> Certificate:
     """Returns a server's certificate, and closes the connection without the last message of the handshake.
 
     In TLS 1.3 that message has the client's certificate, so the server has none to refuse.
@@ -78,7 +99,7 @@ def _look_at(url: str, context: ssl.SSLContext, timeout_seconds: float) -> bytes
         while (left_seconds := deadline - time.monotonic()) > 0:
             with suppress(ssl.SSLWantReadError):
                 session.do_handshake()
-                return session.getpeercert(binary_form=True) or b""
+                return _presented(session)
             connection.settimeout(left_seconds)
             connection.sendall(outgoing.read())
             if received := connection.recv(1 << 16):

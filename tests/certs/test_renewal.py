@@ -1,5 +1,6 @@
 """`miniraft certs` changes only what it is asked to change."""
 
+import errno
 import os
 import random
 import re
@@ -308,3 +309,16 @@ def test_the_owner_gets_the_directories_that_hold_nothing_else(tmp_path):
     tmp_path.chmod(stat.S_IRWXU)
     assert "cannot enter" in certs(tmp_path, "--owner=1234:1234")
     assert tmp_path.stat().st_uid == 0
+
+
+def test_a_new_key_replaces_nothing_unless_both_files_can_be_written(tmp_path, monkeypatch):
+    def fill_the_disk(_handle):
+        if free_files.pop() == 0:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    certs(tmp_path, "--member=n1")
+    before, free_files = content(tmp_path), [0, 1]
+    monkeypatch.setattr("miniraft.common.system.sync", fill_the_disk)
+    with pytest.raises(CertificateError, match=r"cannot write .*client\.crt: No space"):
+        certs(tmp_path, "--new-key=client")
+    assert content(tmp_path) == before

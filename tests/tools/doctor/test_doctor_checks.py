@@ -758,3 +758,10 @@ def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
     (finding,) = (finding for finding in judge(facts).findings if finding.name == "unreachable")
     assert finding.advice.startswith("Start the member again")
     assert "Check the spelling." in finding.advice
+
+
+def test_the_root_above_a_trusted_intermediate_ca_is_in_use():
+    server = Seen("server", "https://n1:2379", certificate(900 * DAY, 800 * DAY), "n1")
+    middle = Seen("authority", "ca.crt", certificate(900 * DAY, 800 * DAY, "CN=ca", "CN=root"))
+    root = Seen("authority", "ca.crt", certificate(900 * DAY, DAY, "CN=root", "CN=root"))
+    assert found(cluster(certificates=[server, middle, root])) == {"certificate-expiry": True}

@@ -101,6 +101,26 @@ def _expiring_files(facts: Facts) -> dict[str, float]:
     }
 
 
+def _in_use(facts: Facts) -> list[Seen]:
+    """Returns the certificates of members and of the client, and every CA that their chains need."""
+    own = [seen for seen in facts.certificates if seen.role != "authority"]
+    presented = [
+        seen._replace(role="authority", certificate=ca)
+        for seen in own
+        for ca in seen.certificate.intermediates
+    ]
+    trusted = [seen for seen in facts.certificates if seen.role == "authority"]
+    trusted.sort(key=lambda seen: seen.certificate.ends_unix_seconds)
+    latest = {seen.certificate.subject: seen for seen in trusted}
+    used = [*own, *presented]
+    for seen in (*own, *presented):
+        issuer_name = seen.certificate.issuer
+        while issuer := latest.pop(issuer_name, None):
+            used.append(issuer)
+            issuer_name = issuer.certificate.issuer
+    return used
+
+
 @check
 def expiry(facts: Facts) -> Results:
     """Reports certificates that are expired, not yet valid, or expire soon.
@@ -108,16 +128,10 @@ def expiry(facts: Facts) -> Results:
     Of the CAs in --cacert, the unused ones are left out.
     """
     now = facts.now_unix_seconds
-    issuers = {seen.certificate.issuer for seen in facts.certificates if seen.role != "authority"}
-    ca_certificates = [seen for seen in facts.certificates if seen.role == "authority"]
-    ca_certificates.sort(key=lambda seen: seen.certificate.ends_unix_seconds)
-    latest = {
-        seen.certificate.subject: seen for seen in ca_certificates if seen.certificate.subject in issuers
-    }
     found = []
     evidence = []
     is_invalid = False
-    for seen in (*(seen for seen in facts.certificates if seen.role != "authority"), *latest.values()):
+    for seen in _in_use(facts):
         begins, ends = seen.certificate[:2]
         if now > ends:
             state = f"expired {duration(now - ends)} ago"
@@ -144,7 +158,10 @@ def expiry(facts: Facts) -> Results:
         advice = _advice(_RENEWALS.get(facts.deployment, "Renew them."), commands)
         if files or any(seen.role == "authority" for seen in found):
             has_others = any(seen.role != "authority" for seen in found)
+            presented = [ca for seen in facts.certificates for ca in seen.certificate.intermediates]
             others = " Renew the other certificates too." if has_others else ""
+            if any(seen.role == "authority" and seen.certificate in presented for seen in found):
+                others += " An intermediate CA must also be replaced in each certificate file that has it."
             advice = _advice_on_cas(facts, _NEW_CA + others)
             advice = f"{_OF_FILES} {advice}" if files else advice
         yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
