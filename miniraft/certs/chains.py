@@ -119,6 +119,15 @@ def _is_usable(certificate: x509.Certificate, usage: x509.ObjectIdentifier, now:
     )
 
 
+def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    """Whether the CA has issued the certificate."""
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (InvalidSignature, *UNREADABLE):
+        return False
+    return True
+
+
 def allows(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
     """Whether the extended key usage allows SERVER or CLIENT."""
     usages = extension(certificate, x509.ExtendedKeyUsage)

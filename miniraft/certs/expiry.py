@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.certs.replacement import is_signed_by
+from miniraft.certs.chains import is_signed_by
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

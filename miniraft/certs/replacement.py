@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from warnings import catch_warnings
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -21,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from miniraft.certs import der
-from miniraft.certs.chains import UNREADABLE
+from miniraft.certs.chains import UNREADABLE, is_signed_by
 from miniraft.certs.reading import check_fields
 
 if TYPE_CHECKING:
@@ -69,15 +68,6 @@ def why_worse(old: bytes, new: bytes, ca: x509.Certificate, key: ec.EllipticCurv
     if not all(before and _is_key_of(before, held) for held in held_keys):
         return "it would lose a private key that is encrypted, or that may be another certificate's"
     return ""
-
-
-def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
-    """Whether the CA has issued the certificate."""
-    try:
-        certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, *UNREADABLE):
-        return False
-    return True
 
 
 def _chain(content: bytes) -> list[bytes]:
