@@ -1,6 +1,6 @@
 """Gives the user root the password in ROOT_PASSWORD, and turns authentication on. Changes nothing needlessly.
 
-Members do so too, but only once the kubelet has brought them a changed Secret, and not up to release 0.7.0.
+Members do so too, but only once the kubelet has brought them a changed Secret.
 """
 
 import os

@@ -19,7 +19,6 @@ spec:
             - name: backup
               {{- include "miniraft.jobContainer" . | nindent 14 }}
               command:
-                {{- /* Not `miniraft backup`, which the images of earlier releases lack. */}}
                 - etcdctl-py
                 - backup
                 - {{ ($backup.s3).url | default "/backups" | quote }}

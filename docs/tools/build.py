@@ -20,7 +20,7 @@ from miniraft.learn.playground.build import build as build_playground
 ROOT = Path(__file__).parents[2]
 PREPARED = ROOT / "build" / "docs"
 # Pages outside `docs/`, where code hosts expect them.
-ELSEWHERE = {"CONTRIBUTING.md": "contributing.md"}
+ELSEWHERE = {"CONTRIBUTING.md": "contributing.md", "CHANGELOG.md": "changelog.md"}
 # On a code host these links lead to the source, on the site to what is made from it.
 GENERATED = {
     "miniraft/learn/playground/build.py": "playground/index.html",

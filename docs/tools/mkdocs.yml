@@ -76,7 +76,7 @@ nav:
       - Details of the web UI: reference/web-ui.md
       - HAProxy: reference/haproxy.md
       - The client with older etcd: reference/client-compatibility.md
-      - Upgrade notes: reference/upgrade-notes.md
+      - Changelog: changelog.md
       - Performance benchmarks: reference/measurements.md
       - Client API: reference/client.md
       - Commands: reference/commands/index.md

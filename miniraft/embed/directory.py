@@ -67,10 +67,7 @@ class EmbedSettings(NamedTuple):
 
     @property
     def listen(self) -> str:
-        """The `listen` argument, or "".
-
-        It is stored in `release`, because 0.7 would drop a new field when it undoes a trial.
-        """
+        """The `listen` argument, or "". The stored format has it in `release`."""
         return self.release.partition(" ")[2]
 
     def marked(self, trial: str, listen: str) -> EmbedSettings:
@@ -92,7 +89,6 @@ class Status(NamedTuple):
     phase: str = ""
     trouble: str = ""
     settings_id: str = ""
-    client_url: str = ""  # for tools, where the release of one or the other lacks tools.sock
     release: str = ""  # of the process that has started it
     can_lose: int = -1  # of the connected voters; less than 0 unless it is one, and serves
     missing: str = ""  # the names of the other voters
@@ -133,11 +129,8 @@ class MemberDirectory:
             return
         _make_private(self.socket.parent, self.root)
         for name in (SOCKET_NAME, TOOLS_SOCKET_NAME):
-            link = self.socket.with_name(name)
-            if link.is_socket() and not link.is_symlink() and self.read_status().release:
-                link.unlink(missing_ok=True)  # a member of an earlier release has listened there
             with contextlib.suppress(FileExistsError):
-                link.symlink_to(self.private / name)
+                self.socket.with_name(name).symlink_to(self.private / name)
 
     def release_lock(self, release: str) -> Path:
         """Returns the path of the lock file that the users with this release of miniraft share."""

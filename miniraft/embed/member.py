@@ -65,7 +65,7 @@ def main() -> None:
         config = load(_flags(directory, settings), {}).config
     except ConfigError as error:
         sys.exit(f"{error.message} ({error.fix})")
-    placement = Embedded(config, directory, settings, release="".join(sys.argv[3:4]))
+    placement = Embedded(config, directory, settings, release=sys.argv[3])
     logging.root.addHandler(_FatalHandler(placement))
     gc.freeze()
     os._exit(uvloop.run(run_server(config, placement)))  # at once: the last user may be waiting

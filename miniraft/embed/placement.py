@@ -58,7 +58,7 @@ class Embedded(SelfHeal):
         self._directory = directory
         self._others = {name: url for name, url in settings.members.items() if name != settings.name}
         self._is_alone = not settings.members
-        self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0], release)
+        self._status = Status(Phase.STARTING, "", settings.id, release)
         self._history: History | None = None  # of the data that it means to keep
         self._node: Node | None = None
         self._is_serving = False

@@ -37,7 +37,7 @@ _TABLES = {"clients": "CLIENT", "prefixes": "PREFIX", "watches": "PREFIX AND CLI
 _SPECIAL_PREFIXES = {b"": "(keys without a /)", b"\0": "(from the first key)"}
 _ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"  # no wrapping
 _NOT_MINIRAFT = (
-    "This is etcd, a proxy, or miniraft before 0.2.0: none of them counts requests by client or key.",
+    "This is etcd or a proxy: neither counts requests by client or key.",
     "On etcd, 'miniraft du' shows the most rewritten keys, and --log-level=debug logs every request.",
 )
 

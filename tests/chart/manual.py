@@ -8,7 +8,7 @@ from tests.chart.namespace import CHART
 from tests.documentation.pages import blocks, procedure
 
 HELM, REPAIRS = "helm.md", "helm-repairs.md"
-FROM_BITNAMI, UPGRADE = "from-bitnami.md", "../reference/upgrade-notes.md"
+FROM_BITNAMI, UPGRADE = "from-bitnami.md", "upgrade.md"
 
 
 def values_in(page):

@@ -23,7 +23,7 @@ from tests.support.requirements import require, require_program
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
 # No block of these pages is run with its page, so their blocks need no title.
-FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade", "upgrade-notes")
+FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade")
 BY_HAND = "Three members with TLS"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.

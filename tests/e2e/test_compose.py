@@ -21,6 +21,7 @@ from tests.documentation.pages import blocks, is_transcript, recipe
 from tests.documentation.test_commands import prepare_environment
 from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
+from tests.promises.releases import export
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.compose import ROOT, START_SECONDS, ComposeCluster, NotAcknowledged, require_docker, until
 from tests.support.environment import for_downloads
@@ -209,6 +210,28 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
         type_in(clone, environment, "docs/operating/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
+
+
+@pytest.mark.timeout(1800)
+def test_the_volumes_of_an_older_release_continue(tmp_path):
+    """0.8.0 has another layout of the volumes, an older data format, and a protocol that is refused."""
+    require_docker()
+    page_port, *ports = free_ports(4)
+    by_name = {f"n{number}": port for number, port in enumerate(ports, 1)}
+    old, new = (
+        ComposeCluster("miniraft-upgrade", [root / "docker-compose.yml"], by_name, page_port, tmp_path)
+        for root in (export("d3505ad1", tmp_path / "release"), ROOT)
+    )
+    try:
+        old.up()
+        old.put_soon(old.members, "before", "1")
+        old.compose("down")
+        new.up()
+        new.put_soon(new.members, "after", "2")
+        for name in new.members:
+            assert (new.get(name, "before"), new.get(name, "after")) == ("1", "2")
+    finally:
+        new.destroy()
 
 
 @pytest.fixture(scope="module")

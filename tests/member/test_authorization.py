@@ -299,6 +299,7 @@ INTERNAL_COMMANDS = {
     RequestKind.LEASE_CHECKPOINT,
     RequestKind.SET_CLUSTER_VERSION,
     RequestKind.PUBLISH_MEMBER,
+    RequestKind.BUMP_REVISION,
 }
 CHECKED_BEFORE_PROPOSAL = {RequestKind.COMPACT, RequestKind.LEASE_GRANT, RequestKind.ALARM}
 

@@ -1,7 +1,6 @@
 """A release can be named: its version is the same everywhere, and higher than that of earlier ones."""
 
 import json
-import re
 import subprocess
 import tomllib
 import urllib.request
@@ -19,17 +18,22 @@ from tests.support.server_under_test import running_server
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_package_has_the_version_and_it_is_higher_than_those_in_the_upgrade_table():
+def test_the_package_has_the_version_and_it_is_higher_than_the_last_release():
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == RELEASE
     page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
     assert f"This one is {RELEASE}." in page
-    earlier = re.findall(r"^ *\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
-    assert max(tuple(map(int, version)) for version in earlier) < tuple(map(int, RELEASE.split(".")))
+    assert tuple(map(int, LAST_VERSION.split("."))) < tuple(map(int, RELEASE.split(".")))
+    assert f"\n## {RELEASE}\n" in (ROOT / "CHANGELOG.md").read_text()
+
+
+def test_the_manual_and_the_chart_roll_only_from_the_last_release():
+    assert f"older than {LAST_VERSION}, follow" in (ROOT / "docs" / "operating" / "upgrade.md").read_text()
+    checks = (ROOT / "chart" / "templates" / "upgrade-checks.yaml").read_text()
+    assert f'$oldestToRoll := "{LAST_VERSION}"' in checks
 
 
 def test_the_manual_rolls_back_to_the_last_release():
     page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
-    assert f"| {LAST_VERSION} back to" in page
     assert f"`{LAST_RELEASE}` is {LAST_VERSION}." in page
     assert f"git checkout {LAST_RELEASE}\n" in page
 

@@ -110,11 +110,11 @@ def test_a_refusal_covers_all_later_messages_and_is_reported_once(follower):
     first, _, third = [follower.propose([b"x"]) for _ in range(3)]
     drain(follower)
     refusal = {"term": 1, "number": third, "accepted": first}
-    follower.step(ForwardRefusal(2, 1, **refusal))
+    follower.step(ForwardRefusal(2, 1, **refusal, start_id=follower.start_id))
     assert follower.ready().refused == [Refused(first, third)]
     again = follower.propose([b"y"])
     assert [message.previous for message in drain(follower)] == [first]
-    follower.step(ForwardRefusal(2, 1, **refusal))
+    follower.step(ForwardRefusal(2, 1, **refusal, start_id=follower.start_id))
     assert follower.ready() is None, "a duplicate refusal would resend a proposal that is in flight"
     assert again > third
 
@@ -124,7 +124,7 @@ def test_a_refusal_does_not_cover_proposals_of_earlier_terms(follower):
     step(follower, Heartbeat, 3, term=2)
     number = follower.propose([b"b"])
     assert [message.previous for message in drain(follower)] == [0]
-    follower.step(ForwardRefusal(3, 1, 2, number, 0))
+    follower.step(ForwardRefusal(3, 1, 2, number, 0, start_id=follower.start_id))
     assert follower.ready().refused == [Refused(number - 1, number)]
 
 
@@ -134,7 +134,10 @@ def test_a_follower_checks_whether_its_last_message_was_accepted(follower):
     number = follower.propose([b"a"])
     drain(follower)
     follower.check_forwarded()
-    assert drain(follower) == [ForwardProposals(1, 2, 1, number, number), ForwardQuery(1, 2, 1)]
+    assert drain(follower) == [
+        ForwardProposals(1, 2, 1, number, number, start_id=follower.start_id),
+        ForwardQuery(1, 2, 1),
+    ]
     step(follower, Heartbeat, 3, term=2)
     follower.check_forwarded()
     assert drain(follower) == [], "the next leader never got it"
@@ -153,7 +156,7 @@ def test_a_refusal_for_an_earlier_process_returns_no_proposal(follower):
     follower.start_id = 8
     number = follower.propose([b"a"])
     for start_id, refused in ((7, []), (8, [Refused(0, number)])):
-        follower.step(ForwardRefusal(2, 1, 1, number, 0, start_id))
+        follower.step(ForwardRefusal(2, 1, 1, number, 0, start_id=start_id))
         assert follower.outbox.refused == refused
 
 

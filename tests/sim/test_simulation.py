@@ -314,6 +314,9 @@ def test_no_member_has_to_copy_a_keyspace_while_one_has_a_flipped_value(monkeypa
         server.crash(power_loss=False, reason="fault")
     flipped.persistence.store.put(Bucket.KEY, bytes(17), b"value")
     if is_flipped:
+        monkeypatch.setattr(
+            flipped.persistence.disk, "flip_bit", lambda: "not the log, which must stay readable"
+        )
         assert any(flipped.persistence.flip_bit().startswith("the store") for _ in range(30))
     if fault == "damaged value":
         simulation.faults._random.choice = lambda choices: choices[0]

@@ -144,7 +144,7 @@ async def _serve_change_password(call: Call, request: rpc.AuthUserChangePassword
         request.hashedPassword = await _hash(call, request.password)
     # Go's decoder skips line breaks, which `base64` adds to a hash.
     request.hashedPassword = request.hashedPassword.replace("\r", "").replace("\n", "")
-    _decode_hash(request.hashedPassword)  # text that is not ASCII would stop members of releases up to 0.8.0
+    _decode_hash(request.hashedPassword)  # refuses a malformed hash before it enters the log
     request.password = ""
     await confirm_root(call)
     await call.propose(RequestKind.USER_CHANGE_PASSWORD, request.SerializeToString())

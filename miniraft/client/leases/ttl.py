@@ -5,10 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 
-def whole_seconds(ttl: float | None) -> int:
+def whole_seconds(ttl: float) -> int:
     """Returns a TTL such as 5 or 5.0 as the integer that etcd's API needs. Raises ValueError."""
-    if ttl is None:
-        return 0  # as an unset field: the server grants its minimum
     with suppress(TypeError, ValueError, OverflowError):
         if ttl == int(ttl):
             return int(ttl)

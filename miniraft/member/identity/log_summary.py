@@ -30,7 +30,7 @@ class Fingerprint(NamedTuple):
 
 
 class LogSummary(NamedTuple):
-    """A log's term, commit position and last fingerprints. The defaults stand for release 0.1.0."""
+    """A log's term, commit position and last fingerprints. The defaults stand for an unknown log."""
 
     term: int = 0
     commit_index: int = 0

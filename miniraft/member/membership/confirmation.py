@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.member.membership.member_list import MemberInfo
 
-# No peer call asks only for the applied index. The one for defragmentation has it in its answer, changes
-# nothing, and is served by all releases since 0.2.0.
+# No peer call asks only for the applied index. The one for defragmentation has it in its answer, and
+# changes nothing.
 _ASK_APPLIED_INDEX = ASK_SPACE
 _POLL_MS = 10
 _PEER_TIMEOUT_MS = 1000

@@ -183,6 +183,11 @@ def decode_batch(encoded: bytes, sender: int, receiver: int) -> tuple[list[Messa
 def _plain_reader(kind: str) -> Reader:
     create, names = _CLASSES[kind], _field_names(kind).values()
     values_of: Callable[[Any], Any] = attrgetter(*names)
+    if any(field.kw_only for field in fields(create)):  # rare messages, for which keywords are fast enough
+        attributes = _field_names(kind).keys()
+        return lambda sender, receiver, body: create(
+            sender, receiver, **dict(zip(attributes, values_of(body), strict=True))
+        )
     if len(names) == 1:  # `attrgetter` then returns no tuple
         return lambda sender, receiver, body: create(sender, receiver, values_of(body))
     return lambda sender, receiver, body: create(sender, receiver, *values_of(body))
@@ -228,7 +233,14 @@ def _read_proposals(sender: int, receiver: int, body: raft_pb2.ForwardProposals)
     for run in body.entries[:]:
         entries += _read_run(run, 0, repeat(0))
     return rpc.ForwardProposals(
-        sender, receiver, body.term, body.previous, body.number, body.last_applied, entries, body.start_id
+        sender,
+        receiver,
+        body.term,
+        body.previous,
+        body.number,
+        body.last_applied,
+        entries,
+        start_id=body.start_id,
     )
 
 

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.start.kubernetes import Kubernetes
 
-# Not a flag, so that a manifest which sets it also works with the images of earlier releases.
 REVISION_VARIABLE = "MINIRAFT_POD_REVISION"
 _LOOK_SECONDS = 2.0  # between two polls of the API server
 _API_PATIENCE_SECONDS = 10.0  # after a signal, for the first answer

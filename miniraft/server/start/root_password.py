@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
     from miniraft.server.node import Node
 
-# Not a flag, so that a manifest which sets it also works with the images of earlier releases.
 PASSWORD_VARIABLE = "MINIRAFT_ROOT_PASSWORD_FILE"  # noqa: S105 (not a secret)
 _LOOK_SECONDS, _RETRY_SECONDS = 2.0, 0.2
 

@@ -73,7 +73,7 @@ def _notes_on_commands(call: Invocation) -> list[str]:
 def _exec_prefix(environment: Mapping[str, str]) -> str:
     """Returns the words that run a command in this container from outside, or "" if none are known."""
     container = container_deployment(environment)
-    namespace = environment.get("MINIRAFT_POD_NAMESPACE")  # charts up to 0.11.5 do not set it
+    namespace = environment.get("MINIRAFT_POD_NAMESPACE")  # the chart sets it
     if container is Deployment.STATEFULSET and namespace:
         return f"kubectl --namespace {namespace} exec -it {environment.get('POD_NAME', 'POD')} -- env "
     if container is Deployment.COMPOSE:

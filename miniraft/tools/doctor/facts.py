@@ -187,7 +187,7 @@ class Facts:
         The members' metrics count for more than the container: --endpoints may name any cluster.
         """
         with_metrics = [member for member in self.answering if member.metrics]
-        flags = [member.metrics.value("miniraft_self_heal") for member in with_metrics]  # none up to 0.11.4
+        flags = [member.metrics.value("miniraft_self_heal") for member in with_metrics]
         if 0 in flags or not all(member.is_miniraft for member in with_metrics):
             return Deployment.BY_HAND
         return self.container or (Deployment.OTHER if flags and all(flags) else Deployment.BY_HAND)

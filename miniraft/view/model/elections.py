@@ -76,7 +76,7 @@ class RaftState(NamedTuple):
         if step.what == "truncated":
             return self
         if step.what == "received":
-            # Only a candidate counts votes. Up to 0.11.7, a member may report the result before this event.
+            # Only a candidate counts votes.
             role = PRE_CANDIDATE if step.pre_vote else CANDIDATE
             return self._replace(role=role, leader="", received=self.received.with_vote(step))
         if step.what == "cast":

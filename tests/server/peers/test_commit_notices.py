@@ -64,7 +64,7 @@ def test_only_the_newest_notice_is_sent():
 
 def test_a_follower_that_forwards_proposals_is_notified_immediately():
     loop, sender, sent = notices()
-    sender.received([ForwardProposals(2, 1, 1, 0, 1, entries=[Entry(0, 0, 0, b"x")])])
+    sender.received([ForwardProposals(2, 1, 1, 0, 1, entries=[Entry(0, 0, 0, b"x")], start_id=7)])
     sender.send([notice(2, 5)])
     assert sent == [notice(2, 5)]
     loop.now += 2
@@ -74,7 +74,7 @@ def test_a_follower_that_forwards_proposals_is_notified_immediately():
 
 def test_other_messages_are_sent_immediately():
     _, sender, sent = notices()
-    vote = RequestVote(1, 2, 1, 0, 0)
+    vote = RequestVote(1, 2, 1, 0, 0, start_id=7)
     probe = AppendEntries(1, 3, 1, 0, 0, 0)
     sender.send([vote, notice(2, 5), probe])
     assert sent == [vote, probe]

@@ -132,7 +132,7 @@ def test_enums_have_the_declared_numbers(declared, own):
     [
         (
             {"request_vote": {"term": 9, "last_log_index": 8, "last_log_term": 7, "commit_index": 6}},
-            RequestVote(1, 2, term=9, last_index=8, last_term=7, commit=6),
+            RequestVote(1, 2, term=9, last_index=8, last_term=7, commit=6, start_id=0),
         ),
         (
             {
@@ -144,7 +144,14 @@ def test_enums_have_the_declared_numbers(declared, own):
                 }
             },
             RequestVoteReply(
-                1, 2, term=9, campaign_term=8, pre_vote=False, result=VoteResult.LOG_BEHIND, commit=7
+                1,
+                2,
+                term=9,
+                campaign_term=8,
+                pre_vote=False,
+                result=VoteResult.LOG_BEHIND,
+                commit=7,
+                start_id=0,
             ),
         ),
         (

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 import miniraft
-from miniraft.common.loss import without_destructive_advice
 from miniraft.server.peers.handshake import RefusalKind
 from miniraft.tools.doctor.logs.lines import classify
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
+from tests.support.destructive import DESTRUCTIVE_TEXT
 from tests.support.etcdctl import run_ours
 
 
@@ -372,7 +372,7 @@ def test_every_phrase_leads_to_its_message_and_no_step_is_destructive():
         for phrase in (*message.phrases, *message.generic):
             assert classify(line(phrase.replace("…", "7"))).message is message, phrase
         assert set(message.caused_by) <= set(MESSAGES)
-        assert without_destructive_advice(message.step) == message.step
+        assert not DESTRUCTIVE_TEXT.search(message.step)
 
 
 def test_log_text_stays_text(tmp_path):

@@ -51,7 +51,8 @@ def lives(tmp_path_factory):
         backup = write(member, b"a")
         member.data = directory / "second"
         urls = {"initial_cluster": initial_cluster(member), "initial_advertise_peer_urls": member.peer_url}
-        restore_snapshot(RestoreRequest(backup, member.data, name=member.name, **urls))
+        # Without a bump, the two have the same revisions too, as after a restore of etcd.
+        restore_snapshot(RestoreRequest(backup, member.data, name=member.name, bump_revision=0, **urls))
         write(member, b"b")
     return directory
 

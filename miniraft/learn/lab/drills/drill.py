@@ -129,7 +129,7 @@ class Drill(ABC):
     def _changed_files(self) -> set[Path] | None:
         """Returns cp1's manifests, kubeconfigs and certificates that the learner added, removed or edited.
 
-        Returns None if no digests were recorded, as when an earlier release began the drill.
+        Returns None for a drill without causes, which records no digests.
         """
         if "files" not in self.site.facts:
             return None
