@@ -132,6 +132,7 @@ class ClientListeners:
             api.context.is_ready = False
             listener.is_holding = True
             listener.asks_for_login = lambda: service.authorization.enabled
+            service.authorization.after_each_change.append(listener.expel_unadmitted)
             listener.on_blocking_request = on_blocking_request
             await listener.start()
 

@@ -38,3 +38,13 @@ def test_a_certificate_is_optional_only_while_clients_have_to_log_in(tmp_path):
         assert (read(anonymous), read(anonymous, token)) == (400, 200)
         with pytest.raises(OSError):  # noqa: PT011
             read(stranger, token)
+
+        with (
+            closing(JsonClient(address, anonymous)) as waiting,
+            closing(JsonClient(address, anonymous)) as own,
+        ):
+            assert waiting.post("/v3/kv/put", b'{"key":"YQ=="}')[0] == 400
+            assert own.post("/v3/auth/disable", b"{}", token)[0] == 200
+            for client in (waiting, own):
+                with pytest.raises(OSError):  # noqa: PT011
+                    client.post("/v3/kv/put", b'{"key":"YQ=="}')
