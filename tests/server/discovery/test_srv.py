@@ -1,8 +1,10 @@
 """Discovery by DNS SRV records, which are queried from a DNS server of the test."""
 
 import asyncio
+from functools import partial
 
 import pytest
+from dns import asyncresolver
 from dns.rcode import NOERROR, REFUSED, SERVFAIL
 
 from miniraft.client.transport import srv
@@ -196,3 +198,15 @@ def test_a_member_without_a_dns_record_is_refused(tmp_path, monkeypatch):
     cluster = TestCluster(tmp_path, 1, discovery_srv=DOMAIN, initial_cluster="")
     with dns_records(monkeypatch, {PLAIN: [record(1)]}), pytest.raises(StartError, match="discovery failed"):
         asyncio.run(start_server(cluster.config("m1")))
+
+
+@pytest.mark.parametrize(
+    "content", [b"", b"nameserver dns.example", b"nameserver 127.0.0.1\nsearch a..b", b"# caf\xe9"]
+)
+def test_a_resolv_conf_that_cannot_be_used_is_named(monkeypatch, tmp_path, content):
+    (tmp_path / "resolv.conf").write_bytes(content)
+    monkeypatch.setattr(
+        asyncresolver, "Resolver", partial(asyncresolver.Resolver, str(tmp_path / "resolv.conf"))
+    )
+    with pytest.raises(DiscoveryError, match=r"/etc/resolv\.conf cannot be used: .+; correct that file"):
+        srv.make_resolver()
