@@ -73,9 +73,31 @@ def test_it():
     for name in dir(package):  # as freezegun does with every module
         getattr(package, name)
     ours = {name.removeprefix("miniraft.") for name in sys.modules if name.startswith("miniraft.")}
+    ours -= {"common", "common.system"}  # which has to see the real platform
     assert ours == {"moved", "testing", "testing.plain_imports", "testing.plugin"}
 """
 
 
 def test_a_run_without_our_fixtures_imports_only_the_plugin(tmp_path):
     run_beside_us(tmp_path, UNRELATED_TEST)
+
+
+FAKED_PLATFORM_TEST = """
+import sys, pytest
+
+@pytest.fixture
+def on_a_mac(monkeypatch):
+    monkeypatch.setattr(sys, "platform", "darwin" if sys.platform != "darwin" else "linux")
+
+def test_that_fakes_the_platform(on_a_mac, etcd):
+    etcd.client.put("a", "b")
+
+def test_that_fakes_nothing(etcd):
+    from miniraft.common.system import IS_MACOS
+    assert IS_MACOS == (sys.platform == "darwin")
+    etcd.client.put("a", "b")
+"""
+
+
+def test_a_test_that_fakes_the_platform_spoils_no_fixture(tmp_path):
+    run_beside_us(tmp_path, FAKED_PLATFORM_TEST)
