@@ -98,8 +98,9 @@ def watch(call: Invocation) -> None:
     """Show changes to keys as they happen.
 
     A command after '--' is run for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
-    ETCD_WATCH_KEY and ETCD_WATCH_VALUE (quoted) in its environment. After Ctrl-C, a running command may
-    clean up; a second Ctrl-C kills it.
+    ETCD_WATCH_KEY and ETCD_WATCH_VALUE (quoted) in its environment. The revision is that of the event; the
+    events of one transaction share it. After Ctrl-C, a running command may clean up; a second Ctrl-C
+    kills it.
 
     Without a key, the keys are taken from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
 
@@ -173,7 +174,7 @@ def _handle_response(call: Invocation, show: Show, spec: WatchSpec, response: pb
         raise CommandError("watch is canceled by the server", ExitCode.INTERRUPTED)
     for event in response.events:
         if spec.command:
-            _run_for(call, spec.command, response.header.revision, event)
+            _run_for(call, spec.command, event)
 
 
 def _cancel_reason(response: pb.WatchResponse) -> str:
@@ -235,9 +236,9 @@ def _type(event: pb.Event) -> str:
     return name_of(pb.Event.EventType, event.type)
 
 
-def _run_for(call: Invocation, words: list[str], revision: int, event: pb.Event) -> None:
+def _run_for(call: Invocation, words: list[str], event: pb.Event) -> None:
     variables = {
-        "ETCD_WATCH_REVISION": str(revision).encode(),
+        "ETCD_WATCH_REVISION": str(event.kv.mod_revision).encode(),
         "ETCD_WATCH_EVENT_TYPE": quote(_type(event).encode()).encode(),
         "ETCD_WATCH_KEY": quote(event.kv.key).encode(),
         "ETCD_WATCH_VALUE": quote(event.kv.value).encode(),

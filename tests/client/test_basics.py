@@ -385,6 +385,16 @@ def test_locks_elections_and_mirrors(run):
     run(scenario)
 
 
+def test_a_range_of_the_past_has_the_revision_of_its_pairs(run):
+    async def scenario(client):
+        first = (await done(client.put("past", "1"))).revision
+        last = (await done(client.put("past", "2"))).revision
+        assert (await done(client.get_range("past", revision=first))).revision == first
+        assert (await done(client.get_range("past"))).revision == last
+
+    run(scenario)
+
+
 def test_releasing_a_lock_and_resigning(run):
     async def scenario(client):
         lock, successor = client.lock("door"), client.lock("door", timeout=0)

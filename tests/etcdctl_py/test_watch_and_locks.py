@@ -98,7 +98,10 @@ def test_a_command_runs_for_every_event(server, tmp_path):
         "--y",
     )
     real, ours = run_real(*words), run_ours(*words, environment={"PATH": os.environ["PATH"]})
-    assert ours.out == real.out
+    variable = re.compile(rb"ETCD_WATCH_REVISION=(\d+)")
+    assert variable.sub(b"", ours.out) == variable.sub(b"", real.out)
+    # etcdctl gives each of these events the newest revision, from which a script could not resume.
+    assert [int(found) - revision for found in variable.findall(ours.out)] == [0, 1, 2, 3, 3, 4]
     assert ours.code == real.code == 1
     assert ours.last_error == real.last_error
 
