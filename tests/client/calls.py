@@ -50,6 +50,7 @@ def public_calls():
 
 
 # They return a handle or a local value. `from_env` waits only for SRV records, before there is a client.
+# The `watch` of a `Client` makes one read, which waits as `get` does.
 NEVER_WAIT = {
     *(
         f"AnyClient.{name}"
@@ -125,7 +126,7 @@ class Call(NamedTuple):
 
 
 def _write(other, name, _subject):
-    other.put(f"{name}/a", "1")
+    other.put(f"{name}/a", "1", ttl=TTL)  # with a lease, as a key in the queue of a lock has
 
 
 def _delete(other, name, _subject):

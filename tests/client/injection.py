@@ -38,8 +38,8 @@ from miniraft.client.leases import key_watcher, upkeep
 from miniraft.client.runtime import threads
 from miniraft.client.runtime.sync_or_async import Feed, Handle
 from miniraft.client.transport import async_sockets, socket_link, sockets
-from miniraft.client.watches import liveness
-from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS
+from miniraft.client.watches import currency, liveness
+from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS, TTL
 from tests.client.relay import Relay
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -82,7 +82,7 @@ class Trial:
             password="x",
             timeout=FOREVER if self.call.has_timeout else self.timeout,
         )
-        self.subject = SUBJECTS[self.owner](self.client, self.name, self.timeout)
+        self.subject = None
         self.waits = 0
         self.waiting_since = None  # unless the network is held back
         self.was_injected = self.is_held_back = self.is_child = False
@@ -92,6 +92,7 @@ class Trial:
     # The call -------------------------------------------------------------------------------
     async def run(self):
         global _trial  # noqa: PLW0603
+        self.subject = SUBJECTS[self.owner](self.client, self.name, self.timeout)
         if self.call.before:
             self.call.before(self.other, self.name, self.subject)
         if self.call.is_entered:
@@ -262,7 +263,7 @@ class Trial:
         if was_interrupted and isinstance(self.subject, Feed) and self.method not in ("exit", "close"):
             if self.owner == "Watch":
                 await self.invoke("enter")  # it may not have had a start yet
-            self.other.put(f"{self.name}/a", "1")
+            self.other.put(f"{self.name}/a", "1", ttl=TTL)
             assert await self.invoke("next") is not None, "the feed goes on"
         if (
             not was_interrupted
@@ -360,6 +361,7 @@ def _install_hooks():
     sockets.SETTINGS = sockets.SETTINGS._replace(ping_interval_ms=0, ping_timeout_ms=4000 * FOREVER)
     async_sockets.CONNECT_TIMEOUT_SECONDS = FOREVER
     liveness.PROBE_INTERVAL_SECONDS = key_watcher.PROBE_INTERVAL_SECONDS = FOREVER
+    currency.READ_INTERVAL_SECONDS = FOREVER
     upkeep._MAX_PATIENCE_SECONDS = retry._POLL_SECONDS = FOREVER
     sockets.SocketGrpc.__init__.__defaults__ = (4 * FOREVER,)
     sockets.SocketGrpc.__init__.__kwdefaults__["settings"] = sockets.SETTINGS

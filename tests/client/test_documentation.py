@@ -135,6 +135,23 @@ def test_a_service_registry(cluster, client):
 
 
 @on_one_cluster
+def test_a_registration_comes_back_when_it_is_removed(cluster, client):
+    def registered():
+        return [pair for pair in client.get_range(prefix("services/web/")) if pair.text == "10.0.0.1"]
+
+    with Programs(cluster) as programs:
+        programs.start("web", recipe("Service discovery")["register"], "web", "10.0.0.1", 60)
+        for remove in (
+            lambda pair: client.delete(pair.key),
+            lambda pair: client.put(pair.key, "a mistake"),
+            lambda pair: client.leases.revoke(pair.lease),
+        ):
+            (pair,) = until(registered)
+            remove(pair)
+        assert until(registered)[0].lease
+
+
+@on_one_cluster
 def test_a_work_queue(cluster, client):
     with Programs(cluster) as programs:
         work = recipe("Work queue")["work"]

@@ -113,7 +113,7 @@ async def test_the_clients_timeout_is_not_reported_as_the_calls_own(client, tap)
 
 @tapped
 async def test_a_timeout_of_zero_leaves_time_for_the_first_requests(client, tap, operator):
-    await operator.put("L/1", "leader")
+    await operator.put("L/1", "leader", ttl=600)
     tap.on_request[ALL] = delay(0.5)
     assert (await client.election("L").observe().next(0)).text == "leader"
 
@@ -137,7 +137,7 @@ async def test_closing_waits_up_to_a_second_for_a_cancelled_revocation(
 
 @tapped
 async def test_a_cancelled_waiter_is_not_held_up_by_an_outage(client, tap, operator):
-    await operator.put("L/holder", "")
+    await operator.put("L/holder", "", ttl=600)
     waiting = await pending(client.lock("L", ttl=60).acquire())
     tap.on_request[ALL] = fail(REFUSED)
     waiting.cancel()

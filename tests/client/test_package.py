@@ -115,7 +115,7 @@ def test_the_wrong_kind_of_with_is_explained():
     with pytest.raises(TypeError, match="use `async with`"), AsyncClient().watch("a"):
         pass
     with pytest.raises(TypeError, match="use `with`"):
-        enter(Client().watch("a")).send(None)
+        enter(Client().watch("a", start=1)).send(None)
 
 
 def test_the_wrong_kind_of_for_is_explained():
@@ -123,7 +123,7 @@ def test_the_wrong_kind_of_for_is_explained():
     with pytest.raises(TypeError, match="use `async for`"):
         iter(AsyncClient().watch("a"))
     with pytest.raises(TypeError, match="use `for`"):
-        aiter(Client().watch("a"))
+        aiter(Client().watch("a", start=1))
 
 
 def test_none_is_not_a_valid_value():

@@ -93,6 +93,27 @@ def test_a_restore(member, flags):
     assert not client.transaction(if_=[released.held])
 
 
+def test_a_client_with_a_password_follows_a_restore(member, monkeypatch):
+    """Its token names an index that the new log has not reached, and for which the member waits."""
+    monkeypatch.setattr("miniraft.client.watches.watch._CREATION_TIMEOUT_SECONDS", 1.0)
+    admin = member.client
+    admin.put("level", "backup")
+    admin.auth.add_user("root", "x")
+    admin.auth.grant_role("root", "root")
+    for _ in range(50):
+        admin.put("other", "")
+    admin.auth.enable()
+    with Client(member.url, user="root", password="x", timeout=PATIENCE_SECONDS) as client:
+        with client.maintenance.snapshot() as pieces:
+            (member.directory / "backup.db").write_bytes(b"".join(pieces))
+        client.put("level", "mistake")
+        with client.mirror("level") as mirror, client.watch("level") as watch:
+            member.restore(*BUMP)
+            until(lambda: mirror["level"].text == "backup", lambda: mirror.trouble)
+            with pytest.raises(CompactedError):
+                watch.next(PATIENCE_SECONDS)
+
+
 def test_another_cluster_at_the_same_address(member):
     """It has the same keys and revisions."""
     client = member.client

@@ -96,6 +96,53 @@ def test_there_is_no_login_without_a_password():
         assert judge(failure, repeatable=False, has_password=False) is verdict
 
 
+@pytest.mark.parametrize("error", [errors.PermissionDenied, errors.UserNotFound])
+def test_a_refused_user_without_a_token_logs_in_late(error):
+    failure = RpcFailure(error.code, error.message)
+    assert judge(failure, repeatable=False, has_password=True, had_token=False) is Verdict.LOG_IN_LATE
+    assert judge(failure, repeatable=False, has_password=True, had_token=True) is REPORT
+    assert judge(failure, repeatable=False, has_password=False, had_token=False) is REPORT
+
+
+@tapped
+async def test_a_refusal_is_reported_without_a_repeat_if_a_late_login_gives_no_token(tap):
+    with pytest.raises(NotFoundError):
+        await tap.client(user="ann", password="x").auth.delete_user("nobody")
+    assert (len(tap.sent(AUTHENTICATE)), len(tap.sent(rpcs.USER_DELETE))) == (2, 1)
+
+
+class Leaders:
+    """The first member refuses connections or hangs, and the second follows."""
+
+    def __init__(self, fault, leader):
+        self.fault, self.leader, self.moved_at = fault, leader, None
+
+    async def call(self, endpoint, path, request, metadata, timeout):
+        member_id = ADDRESSES.index(endpoint) + 1
+        if member_id == 1 and self.fault == "refuses":
+            raise unavailable("Connection refused", sent=False)
+        if member_id == 1:
+            await asyncio.sleep(timeout)
+            raise RpcFailure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")
+        if path == rpcs.MOVE_LEADER.path:
+            self.moved_at = member_id
+            return b""
+        return pb.StatusResponse(header={"member_id": member_id}, leader=self.leader).SerializeToString()
+
+
+@pytest.mark.parametrize("fault", ["refuses", "hangs"])
+@pytest.mark.parametrize("seed", range(6))
+def test_moving_the_leader_passes_over_an_endpoint_that_is_down(fault, seed):
+    async def main(runtime):
+        members = Leaders(fault, leader=3)
+        await client(members, runtime).cluster.move_leader(2)
+        assert members.moved_at == 3
+        with pytest.raises(UnavailableError, match=f"is the leader .*{ADDRESSES[0]}"):
+            await client(Leaders(fault, leader=1), runtime).cluster.move_leader(2)
+
+    run(main, seed)
+
+
 def retry(addresses="abc", timeout=9.0, repeatable=True):
     endpoints = Endpoints(addresses)
     options = {"has_password": False, "now": 0.0, "timeout": timeout, "random": lambda: 1.0}

@@ -106,7 +106,8 @@ def test_a_waiter_rejoins_the_queue_and_leaves_no_lease_behind(etcd, client, lim
         await enqueue(*arguments)
 
     enqueue = Ticket.enqueue
-    etcd.client.put("L/holder", "")
+    holder = etcd.client.leases.grant(600)
+    etcd.client.put("L/holder", "", lease=holder)
     lock = client.lock("L", ttl=TTL)
     with ThreadPoolExecutor() as pool, client:
         waiting = pool.submit(lock.acquire)
@@ -119,7 +120,7 @@ def test_a_waiter_rejoins_the_queue_and_leaves_no_lease_behind(etcd, client, lim
         until(lambda: "cannot start a thread" in lock.trouble or waiting.done())
         monkeypatch.setattr(Ticket, "enqueue", enqueue)
         limit.names = set()
-        etcd.client.delete("L/holder")
+        etcd.client.leases.revoke(holder)
         waiting.result(PATIENCE_SECONDS)
         assert etcd.client.leases.list() == (lock._ticket.id,)
 

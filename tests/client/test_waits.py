@@ -196,9 +196,10 @@ def test_an_interrupt_before_the_first_request_of_a_release_gives_the_lock_up(mo
 
 def test_an_interrupt_while_a_waiter_gives_up_still_takes_it_out_of_the_queue(monkeypatch):
     with SimulatedEtcd() as etcd:
-        etcd.client.put("L/holder", "")
+        holder = etcd.client.leases.grant(600)
+        etcd.client.put("L/holder", "", lease=holder)
         interrupt_once(monkeypatch, Lease, "_release")
         with pytest.raises(KeyboardInterrupt):
             etcd.client.lock("L", timeout=0).acquire()
         etcd.client.close()
-        assert etcd.make_client().leases.list() == ()
+        assert etcd.make_client().leases.list() == (holder,)

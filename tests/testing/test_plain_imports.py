@@ -26,7 +26,7 @@ def test_it(etcd):
     for finder in sys.meta_path:
         assert finder.find_spec("no_such_module", None, target=None) is None
     # These are imported before we can do anything about it.
-    assert by_pytest == {"miniraft", "miniraft.moved", "miniraft.testing", "miniraft.testing.plain_imports"}
+    assert by_pytest == {"miniraft", "miniraft.testing", "miniraft.testing.plain_imports"}
 """
 
 
@@ -73,8 +73,7 @@ def test_it():
     for name in dir(package):  # as freezegun does with every module
         getattr(package, name)
     ours = {name.removeprefix("miniraft.") for name in sys.modules if name.startswith("miniraft.")}
-    ours -= {"common", "common.system"}  # which has to see the real platform
-    assert ours == {"moved", "testing", "testing.plain_imports", "testing.plugin"}
+    assert ours == {"common", "common.system", "testing", "testing.plain_imports", "testing.plugin"}
 """
 
 

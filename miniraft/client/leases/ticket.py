@@ -18,6 +18,7 @@ from miniraft.client.keyspace import (
 )
 from miniraft.client.leases.key_checker import KeyChecker
 from miniraft.client.leases.lease import Lease, LeasePeriod
+from miniraft.client.leases.queue_keys import PAGE_GROWTH, QueueKeys
 from miniraft.client.leases.states import RENEWED, Occurrence
 from miniraft.client.watches.watch import Watch
 from miniraft.errors import EtcdError
@@ -33,7 +34,7 @@ class Ticket(Lease[Any]):
     deletion is reported within the TTL whatever fails. While it is held, a watch reports it at once.
     """
 
-    def __init__(self, connection: Connection, name: bytes, ttl: int) -> None:
+    def __init__(self, connection: Connection, queue: QueueKeys, ttl: int) -> None:
         super().__init__(connection, ttl)
         self.key = b""
         self.created = 0  # the revision at which the key was put
@@ -42,7 +43,9 @@ class Ticket(Lease[Any]):
         self.proof = LeasePeriod(math.inf, ttl)  # from when the key was last known to exist
         self.proof_revision = 0  # the key existed at this revision
         self._checker: KeyChecker | None = None
-        self._name = name
+        self.foreign_key = b""  # the key that it waits for, if that is not one of this lock's own
+        self._queue = queue
+        self._name = queue.name
         self._watch: Watch[Any] | None = None
 
     @property
@@ -74,18 +77,18 @@ class Ticket(Lease[Any]):
         """Waits until this key is the oldest in the queue; returns False if the deadline comes first.
 
         It watches only the key just before its own, so that each deletion wakes only one client. Raises
-        LeaseExpiredError if the ticket is lost meanwhile.
+        LeaseExpiredError if the ticket is lost meanwhile, and RefusedError as `QueueKeys.first_of` does.
         """
-        queue = prefix(self._name + b"/")
-        before = get_range(
-            queue, max_create_revision=self.created - 1, sort_by="create", descending=True, limit=1
-        )
+        keys, limit = prefix(self._name + b"/"), 1
         now = connection.runtime.now
         checker = self._checker = KeyChecker.of(self._connection)
         checker.add(self, self.proof.renew_at)
         while True:
             self._check_alive()
             asked_at = now()
+            before = get_range(
+                keys, max_create_revision=self.created - 1, sort_by="create", descending=True, limit=limit
+            )
             try:
                 found = await connection.perform(transaction(if_=[self.exists], then=[before]))
             except UnavailableError:
@@ -94,7 +97,11 @@ class Ticket(Lease[Any]):
                 continue
             if not found:
                 self._end(Occurrence.KEY_DELETION)
-            elif not found.results[0]:
+                continue
+            ahead = self._queue.first_of(found.results[0])
+            if ahead is None and found.results[0].more:
+                limit *= PAGE_GROWTH
+            elif ahead is None:
                 self.seen(asked_at, found.revision)
                 self.was_first = True
                 self._enter()
@@ -103,7 +110,8 @@ class Ticket(Lease[Any]):
             elif (left := deadline - now()) > 0:
                 self.has_waited = True
                 connection = connection.for_background()
-                await self._wait_for_deletion(found.results[0][0].key, found.revision, min(left, self.ttl))
+                self.foreign_key = b"" if self._queue.is_own(ahead.key) else ahead.key
+                await self._wait_for_deletion(ahead.key, found.revision, min(left, self.ttl))
             else:
                 return False
 

@@ -86,6 +86,20 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
+def until_caller_waits() -> Callable[[], bool]:
+    """Returns a function that is true until the calling task has waited for something.
+
+    It stays true for one more iteration of the event loop, in which a task begins that the caller creates
+    now, as `asyncio.wait_for` and `asyncio.gather` do. Outside an event loop, it is never true.
+    """
+    loop = running_loop()
+    if loop is None:
+        return lambda: False
+    has_waited = _Event()
+    loop.call_soon(loop.call_soon, has_waited.set)
+    return lambda: not has_waited.is_set()
+
+
 def call_in(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
     """Calls a function in an event loop's thread, unless the loop is closed."""
     if loop is running_loop():

@@ -14,12 +14,23 @@ from miniraft.client.errors import ClosedError
 from miniraft.client.transport.interfaces import NoThreadError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.client.connection import Connection
 
 Item = TypeVar("Item")
+Shared = TypeVar("Shared")
 
 _MAX_QUEUED_MESSAGES = 10_000
-_workers: WeakValueDictionary[tuple[object, ...], Any] = WeakValueDictionary()
+_shared: WeakValueDictionary[tuple[object, ...], Any] = WeakValueDictionary()
+
+
+def shared(kind: Callable[[Connection], Shared], connection: Connection) -> Shared:
+    """Returns the one object of a class for a client's endpoints, in this process and event loop."""
+    owners = connection.transport, connection.endpoints, _event_loop(connection)
+    name = kind, os.getpid(), *map(id, owners)  # the object keeps them alive, so the ids are unique
+    found: Shared = _shared.get(name) or _shared.setdefault(name, kind(connection))
+    return found
 
 
 class Worker(Generic[Item]):
@@ -42,10 +53,7 @@ class Worker(Generic[Item]):
     @classmethod
     def of(cls, connection: Connection) -> Self:
         """Returns the worker for a client's endpoints, in this process and event loop."""
-        shared = connection.transport, connection.endpoints, _event_loop(connection)
-        name = cls, os.getpid(), *map(id, shared)  # the worker keeps them alive, so the ids are unique
-        worker: Self = _workers.get(name) or _workers.setdefault(name, cls(connection))
-        return worker
+        return shared(cls, connection)
 
     def add(self, item: Item, due_at: float = -math.inf) -> None:
         """Adds an item that needs nothing before `due_at`.

@@ -133,7 +133,7 @@ class Copy:
     ) -> None:
         """Creates an empty copy, which `load` fills.
 
-        `changed` is called after each change of the pairs, and when `trouble` ends.
+        `changed` is called after each change of the pairs, and when an interruption ends.
         """
         self.revision = _revision(0, _Era())  # of the last change in `pairs`
         self.watch: Watch[Any] = Watch(connection, keys)
@@ -153,6 +153,11 @@ class Copy:
     def trouble(self) -> str:
         """Why the copy is not up to date; empty if it is."""
         return self._gap or self.watch.trouble
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the copy has yet to find out if the cluster still has its history."""
+        return bool(self._gap or self.watch._interruption)
 
     async def load(self, connection: Connection) -> None:
         """Reads the whole range, and starts a watch from that revision."""
@@ -280,7 +285,8 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
             changed = self._changed  # before the checks, so that a change in between sets it
             self._pairs()
             copy = self._copy
-            if era is None and not copy.trouble:  # until then, `revision` may be from after a restore
+            # During an interruption, `revision` may be from after a restore.
+            if era is None and not copy.is_interrupted:
                 era = copy.revision.era
             if copy.is_closed or (era is not None and (era.is_over or copy.revision >= revision)):
                 return

@@ -17,12 +17,13 @@ from miniraft.client.errors import (
     is_interruption,
 )
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
-from miniraft.client.retry import STALE_TOKEN
+from miniraft.client.retry import Verdict
 from miniraft.client.rpcs import RANGE, WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode, sync_or_async
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.client.watches.continuity import Continuity, reports_progress
+from miniraft.client.watches.currency import Currency
 from miniraft.client.watches.liveness import Liveness
 from miniraft.errors import Code
 
@@ -138,7 +139,8 @@ class ResumingFeed(Feed[Mode, Item]):
         self._created = False  # whether the server has confirmed the watch on this stream
         self._patience = 0.0  # the seconds that are left to wait for that
         self._endpoint = self._token = ""
-        self._liveness = Liveness(create.key, connection.runtime.now)
+        self._currency = Currency(connection, create.key)
+        self._liveness = Liveness(create.key, connection.runtime, self._currency)
         self._retry: Retry | None = None  # set while the watch is interrupted
         self._problem = ""  # the last one, while the watch is interrupted
         self._on_resumed: Callable[[], None] | None = None  # called when an interruption is over
@@ -153,7 +155,11 @@ class ResumingFeed(Feed[Mode, Item]):
 
     @property
     def trouble(self) -> str:
-        """Why the watch is interrupted at the moment, by member; empty if it is not."""
+        """Why the watch is interrupted or may be out of date at the moment; empty if neither is so."""
+        return self._interruption or self._currency.doubt
+
+    @property
+    def _interruption(self) -> str:
         return str(self._retry or "") or self._problem
 
     def __del__(self) -> None:
@@ -171,7 +177,7 @@ class ResumingFeed(Feed[Mode, Item]):
         self._opened = True
         self._connection = self._connection.for_background()
         if self._retry is not None:  # it has yet to be checked, and from now on it never gives up
-            self._problem = self.trouble
+            self._problem = self._interruption
             self._retry = None
 
     async def _close(self) -> None:
@@ -212,7 +218,7 @@ class ResumingFeed(Feed[Mode, Item]):
         try:
             await self._step(connection, timeout)
         except RpcFailure as failure:
-            if self._opened and not (self.trouble or self._closed or connection.closed.is_set()):
+            if self._opened and not (self._interruption or self._closed or connection.closed.is_set()):
                 text = "the watch of %r is interrupted at %s: %s"
                 log("warning", text, self._create.key, self._endpoint, failure.message)
             self._problem = f"{self._endpoint}: {failure.message}"
@@ -239,7 +245,7 @@ class ResumingFeed(Feed[Mode, Item]):
         self._resumed()
 
     def _resumed(self) -> None:
-        was_interrupted = bool(self.trouble)
+        was_interrupted = bool(self._interruption)
         self._retry = None
         self._problem = ""
         if was_interrupted and self._opened:
@@ -274,22 +280,19 @@ class ResumingFeed(Feed[Mode, Item]):
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
         response = pb.WatchResponse.FromString(message)
         await check_token(connection, self._create, response)
-        if response.canceled and await connection.log_in_late(
-            cancellation(response.cancel_reason), self._token
-        ):
-            raise RpcFailure(errors.UserNameEmpty.code, errors.UserNameEmpty.message)
         self._created = True
-        self._liveness.heard()
+        self._liveness.begin(response.header)
         return response
 
     def _drop_stream(self) -> None:
         stream, self._stream, self._created = self._stream, None, False
+        self._currency.end()
         if stream is not None:
             stream.cancel()
 
 
 class Watch(ResumingFeed[Mode, Event]):
-    """The changes of a key or range, from when the watch is entered, or from the revision `start`.
+    """The changes of a key or range, from now on, or from the revision `start`.
 
         with client.watch(prefix("jobs/")) as watch:
             for event in watch:
@@ -298,7 +301,10 @@ class Watch(ResumingFeed[Mode, Event]):
     Every change is delivered once and in order, even if members fail. While no member can serve it, the watch
     waits; `read` and `next` take a timeout. It ends with CompactedError if the changes it still needs have
     been compacted, and with its subclass RestoredError if it finds the cluster restored from a backup.
-    Without `with`, it starts with the first call of `read` or `next`.
+
+    "Now" is the call of `Client.watch`. `AsyncClient.watch` cannot send a request, so its watch begins with
+    `async with`, or with the first read. That read raises ValueError if the program has awaited something
+    else first, because the changes in between would be missing.
     """
 
     # Why no change is lost or repeated across streams:
@@ -338,6 +344,8 @@ class Watch(ResumingFeed[Mode, Event]):
             None  # about the member that serves the stream
         )
         self._ask_at = math.inf  # when to ask for progress, unless a response comes first
+        self._is_new: Callable[[], bool] | None = None  # whether it can still begin "from now on"
+        self._start_error: errors.EtcdError | None = None  # why it could not
 
     @property
     def revision(self) -> int:
@@ -352,6 +360,16 @@ class Watch(ResumingFeed[Mode, Event]):
         """
         self._note_wait(timeout)
         return await self._read(timeout)
+
+    async def _wait(self, timeout: float | None) -> None:
+        if not self._opened and not self._closed:
+            self._connection.check_open()
+            if self._is_new is not None and not self._is_new():
+                raise ValueError(
+                    "the watch has not begun, and would miss the changes since it was made: enter it with"
+                    " `async with client.watch(...) as watch`, or give it a start= revision"
+                )
+        await super()._wait(timeout)
 
     async def _read(self, timeout: float | None) -> tuple[Event, ...]:
         await self._wait(timeout)
@@ -369,10 +387,30 @@ class Watch(ResumingFeed[Mode, Event]):
         self._on_resumed = on_resumed
         self._opened = True
 
+    def _begin_now(self) -> None:
+        """Makes sure that no change from now on is skipped silently, even if the watch is not entered."""
+        runtime = self._connection.runtime
+        if runtime.blocking:
+            try:
+                runtime.run(self._find_start(self._connection))
+            except errors.EtcdError as error:  # programs handle it where they enter or read the watch
+                self._start_error = error
+        else:
+            from miniraft.client.runtime.asynchronous import until_caller_waits
+
+            self._is_new = until_caller_waits()
+
+    async def _find_start(self, connection: Connection) -> None:
+        self._continuity.begin(await self._continuity.read_header(connection))
+        self._create.start_revision = self._continuity.revision + 1
+
     async def _start(self, connection: Connection) -> None:
+        self._is_new = None
+        error, self._start_error = self._start_error, None
+        if error is not None:
+            raise error
         if not self._create.start_revision:
-            self._continuity.begin(await self._continuity.read_header(connection))
-            self._create.start_revision = self._continuity.revision + 1
+            await self._find_start(connection)
         await super()._start(connection)
 
     async def _step(self, connection: Connection, timeout: float) -> None:
@@ -408,7 +446,7 @@ class Watch(ResumingFeed[Mode, Event]):
         """Asks an idle stream for its revision when that is due. Returns the seconds until it is due again.
 
         Otherwise the start revision would fall behind, and the next stream would find it compacted. Members
-        report it unasked only every ten minutes.
+        report it unasked only every ten minutes. While the cluster's revision stands still, nothing is asked.
         """
         now = self._connection.runtime.now()
         stream = self._stream
@@ -418,7 +456,7 @@ class Watch(ResumingFeed[Mode, Event]):
             if known is None or known.error is not None:
                 asking = reports_progress(self._connection, self._endpoint)
                 self._reports_progress = BackgroundRequest(self._connection, asking, "watch")
-            elif known.result:
+            elif known.result and not self._currency.has_nothing_after(self._create.start_revision - 1):
                 await stream.send(pb.WatchRequest(progress_request={}).SerializeToString())
         return self._ask_at - now
 
@@ -464,7 +502,8 @@ class Watch(ResumingFeed[Mode, Event]):
 class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
     """The response messages for any watch request. Resumes like a `Watch`.
 
-    The last one is the response with which the server cancels the watch.
+    It begins when it is entered or first read. The last response is the one with which the server cancels
+    the watch.
     """
 
     def __init__(self, connection: Connection, request: pb.WatchCreateRequest) -> None:
@@ -481,7 +520,7 @@ class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
     def _accept(self, response: pb.WatchResponse) -> None:
         if response.canceled:
             failure = cancellation(response.cancel_reason)
-            if self._connection.has_password and failure.message in STALE_TOKEN:
+            if self._connection.judge(failure, self._token) in (Verdict.LOG_IN, Verdict.LOG_IN_LATE):
                 raise failure
             if response.cancel_reason and is_interruption(failure.code, failure.message):
                 raise failure

@@ -7,6 +7,7 @@ import pytest
 
 from miniraft.client import (
     LeaseExpiredError,
+    RefusedError,
     UnavailableError,
     prefix,
 )
@@ -316,12 +317,12 @@ async def test_proclaiming_keeps_the_lease_and_needs_the_leadership(client, tap,
 @tapped
 async def test_an_observer_sees_each_leader_once_and_no_other_candidate(client, tap, operator):
     async with client.election("L").observe() as leaders:
-        await operator.put("L/2", "first")
-        await operator.put("L/1", "second")
+        await operator.put("L/2", "first", ttl=60)
+        await operator.put("L/1", "second", ttl=60)
         assert (await leaders.next(1)).text == (await client.election("L").leader()).text == "first"
-        await operator.put("L/2", "proclaimed")
+        await operator.put("L/2", "proclaimed", ttl=60)
         assert (await leaders.next(1)).text == "proclaimed"
-        await operator.put("L/3", "third")
+        await operator.put("L/3", "third", ttl=60)
         await operator.delete("L/2")
         assert (await leaders.next(1)).text == "second"
         await operator.delete(prefix("L/"))
@@ -361,6 +362,47 @@ async def test_an_observer_reads_the_candidates_once_and_not_after_closing(clien
     assert await closed.next() is None
     async with client.election("L").observe() as leaders:
         for value in "ab":
-            await operator.put("L/1", value)
+            await operator.put("L/1", value, ttl=60)
             assert (await leaders.next(1)).text == value
     assert len(tap.sent(RANGE)) == 1
+
+
+# Other keys below the name ------------------------------------------------------------------
+async def put_settings(operator, count):
+    for number in range(count):
+        await operator.put(f"L/setting-{number}", "")
+
+
+@tapped
+async def test_an_election_ignores_nested_elections_and_plain_data(client, operator):
+    election = client.election("L")
+    await put_settings(operator, 20)
+    await operator.put("L/session", "", ttl=60)
+    async with operator.election("L/eu").campaign("nested"), election.observe() as leaders:
+        assert await election.leader() is None
+        async with election.campaign("own", timeout=1):
+            assert (await leaders.next(1)).text == (await election.leader()).text == "own"
+
+
+@pytest.mark.parametrize("holder", ["L/694d7a", "L/-694d7a", "L/nested/694d7a", "L/of another library"])
+@tapped
+async def test_a_lock_waits_for_any_key_with_a_lease_but_not_for_plain_data(client, operator, holder):
+    await operator.put("L/interval", "60")
+    await operator.put(holder, "", ttl=60)
+    await put_settings(operator, 20)
+    lock = client.lock("L")
+    waiting = await pending(lock.acquire())
+    assert (holder in lock.trouble) == (holder not in ("L/694d7a", "L/-694d7a"))
+    await operator.delete(holder)
+    await asyncio.wait_for(waiting, 1)
+    assert lock.trouble == ""
+
+
+@tapped
+async def test_a_key_that_may_be_data_or_a_holder_is_named_in_an_error(client, operator):
+    await operator.put("L/17", "")
+    election = client.election("L")
+    for call in election.leader, election.observe().next, client.lock("L").acquire:
+        with pytest.raises(RefusedError, match=r"L/17.* has no lease"):
+            await call()
+    assert await queue(operator) == [b"L/17"]

@@ -9,6 +9,7 @@ from miniraft.client import PermissionDeniedError, prefix
 from miniraft.client import messages as pb
 from miniraft.client.transport.interfaces import LimitedStream, RpcFailure
 from miniraft.client.watches import liveness
+from miniraft.client.watches.currency import Currency
 from miniraft.errors import Code
 from tests.client import virtual
 
@@ -30,6 +31,13 @@ def test_a_silent_stream_is_noticed_within_nine_seconds_and_an_idle_one_is_kept(
     virtual.run(main, 1)
 
 
+def reader_of_a_new_stream(runtime):
+    connection = virtual.client(virtual.VirtualCluster(1), runtime)._connection
+    reader = liveness.Liveness(b"key", runtime, Currency(connection, b"key"))
+    reader.begin(pb.ResponseHeader())
+    return reader
+
+
 def test_a_response_that_takes_a_minute_to_arrive_is_not_silence():
     class SlowStream(virtual.StreamOfCalls, LimitedStream):
         received_bytes = property(lambda _: int(asyncio.get_running_loop().time()))
@@ -37,7 +45,7 @@ def test_a_response_that_takes_a_minute_to_arrive_is_not_silence():
     async def main(runtime):
         response = pb.WatchResponse(events=[{}])
         stream = SlowStream(lambda _: asyncio.sleep(60, response.SerializeToString()))
-        assert await liveness.Liveness(b"key", runtime.now).receive(stream, 100) == response
+        assert await reader_of_a_new_stream(runtime).receive(stream, 100) == response
 
     virtual.run(main, 1)
 
@@ -47,9 +55,9 @@ def test_a_response_that_stops_arriving_is_silence():
         received_bytes = 1000
 
     async def main(runtime):
-        reader = liveness.Liveness(b"key", runtime.now)
+        reader = reader_of_a_new_stream(runtime)
         for _ in range(2):
-            reader.heard()
+            reader.begin(pb.ResponseHeader())
             with pytest.raises(RpcFailure, match="no answer within 3 s"):
                 await reader.receive(StalledStream(lambda _: asyncio.sleep(60)), 9.1)
 

@@ -122,14 +122,19 @@ async def test_progress_after_an_event_advances_the_revision_and_never_takes_it_
 
 
 @tapped
-async def test_the_version_is_asked_again_after_a_failure_and_for_each_stream(client, tap):
+async def test_the_version_is_asked_again_after_a_failure_and_for_each_stream(client, tap, operator):
     def has_asked_for_progress():
         return any(request.message.HasField("progress_request") for request in tap.sent(WATCH))
 
+    async def drop_progress(response):
+        return None if response.created else DROP
+
     tap.on_request[STATUS] = fail(REFUSED)
+    tap.on_response[WATCH] = drop_progress
     async with client.within(1).watch("a") as watch:
+        await operator.put("other", "")  # or there would be no progress to ask for
         await idle(watch, 3)
-        tap.heal()
+        tap.on_request.clear()
         await idle(watch, 9)
         assert has_asked_for_progress()
         tap.on_response[STATUS] = change(version="3.5.12")
@@ -382,7 +387,7 @@ async def test_raw_responses_resume_without_a_gap_a_repeat_or_a_check(client, ta
 @pytest.mark.parametrize(("user", "reason"), [("", ""), ("ann", DENIED), ("", EXPIRED)])
 @tapped
 async def test_raw_responses_end_with_the_cancellation(tap, user, reason):
-    client = tap.client(user=user)
+    client = tap.client(user=user, token="given" if user else "")
     tap.on_request[WATCH] = refuse(reason)
     async with client.watch_responses(pb.WatchCreateRequest(key=b"a")) as responses:
         assert (await responses.next(1)).cancel_reason == reason
