@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from miniraft.cli.command import command
 from miniraft.cli.console import to_bytes
-from miniraft.cli.failure import CommandError, ExitCode, bad_arguments
+from miniraft.cli.failure import CommandError, ExitCode, bad_arguments, refuse_extra
 from miniraft.cli.flags import FROM_KEY, PREFIX, number, string, switch
 from miniraft.client import key_range as range_from
 from miniraft.client import messages as pb
@@ -36,9 +37,10 @@ def key_range(
     if not arguments and listing:
         arguments = [""]
         with_prefix = with_prefix or not from_key
-    # etcdctl's get ignores a third argument, its del does not.
-    if not arguments or (len(arguments) > 2 and command != "get"):
-        hints = ('To list all keys: get "" --prefix --keys-only',) if command == "get" else ()
+    if not arguments or len(arguments) > 2:
+        hints = ['To list all keys: get "" --prefix --keys-only'] if command == "get" else []
+        if arguments:
+            hints = [f"For several keys, use one {command} for each. A key with spaces needs quotes."]
         raise bad_arguments(
             f"{command} command needs one argument as key and an optional argument as range_end", *hints
         )
@@ -130,7 +132,6 @@ def get(call: Invocation) -> None:
     flags = call.flags
     listing = flags["keys-only"] or flags["prefix"] or flags["from-key"] or flags["count-only"]
     request = range_request(call.arguments, flags, listing=listing)
-    call.note_ignored(2)
     form = call.options["write-out"]
     if flags["count-only"] and form != "fields":
         raise bad_arguments("--count-only is only for `--write-out=fields`")
@@ -180,6 +181,7 @@ def put_request(
     needs_value = bad_arguments("put command needs 1 argument and input from stdin or 2 arguments")
     if not arguments:
         raise needs_value
+    refuse_extra(arguments, 2, "put", 'A value with spaces needs quotes, as in: put key "two words"')
     value = b""
     if flags["ignore-value"]:
         if len(arguments) > 1:
@@ -216,7 +218,6 @@ def put(call: Invocation) -> None:
       put -- key -5
     """
     request = put_request(call.arguments, call.flags, call.console.stdin.read)
-    call.note_ignored(2, 'A value with spaces needs quotes, as in: put key "two words"')
     show = call.output.formatter(show_done, show_put_fields)
     if "ttl" in call.given:
         show(_put_with_ttl(call, request))
@@ -251,9 +252,31 @@ def show_put_fields(output: Output, answer: pb.PutResponse) -> None:
 
 
 # del ---------------------------------------------------------------------------------------
-def delete_request(arguments: list[str], flags: dict[str, Any]) -> pb.DeleteRangeRequest:
-    """Returns the request for the arguments of del. Raises CommandError."""
-    return pb.DeleteRangeRequest(**key_range(arguments, flags, "del"), prev_kv=flags["prev-kv"])
+def delete_request(
+    arguments: list[str], flags: dict[str, Any], spell: Callable[[list[str]], str]
+) -> pb.DeleteRangeRequest:
+    """Returns the request for the arguments of del. Raises CommandError.
+
+    `spell` turns words into a line that the user can type where this one was typed.
+    """
+    keys = key_range(arguments, flags, "del")
+    if len(arguments) == 2 and not flags["range"]:
+        start = ["del", "--prev-kv"] if flags["prev-kv"] else ["del"]
+        separator = ["--"] if any(key.startswith("-") for key in arguments) else []
+        raise bad_arguments(
+            "nothing was deleted: two keys need --range",
+            "To delete all keys from the first up to, but not including, the second:",
+            f"  {spell([*start, '--range', *separator, *arguments])}",
+            "To delete only these two keys:",
+            *(f"  {spell([*start, *separator, key])}" for key in arguments),
+        )
+    return pb.DeleteRangeRequest(**keys, prev_kv=flags["prev-kv"])
+
+
+def _command_line(call: Invocation, words: list[str]) -> str:
+    from miniraft.cli.command_lines import command_line
+
+    return command_line(call.console, call.options, words)
 
 
 @command(
@@ -261,21 +284,21 @@ def delete_request(arguments: list[str], flags: dict[str, Any]) -> pb.DeleteRang
     PREFIX,
     FROM_KEY,
     switch("prev-kv", "show the pairs that were deleted"),
-    switch("range", "confirm that two keys are a range"),
+    switch("range", "delete all keys from <key> up to, but not including, <range_end>"),
 )
 def delete(call: Invocation) -> None:
-    """Delete a key or a range of keys."""
+    """Delete a key or a range of keys.
+
+    Two keys are the ends of a range, and need --range:
+      del --range logs/2025 logs/2026
+    """
     if call.flags_with_wrong_dash() and len(call.arguments) > 1 and not call.flags["range"]:
         raise bad_arguments(
             "nothing was deleted: as the end of a range, that word would cover nearly all later keys",
             "If it is meant as one, add --range.",
         )
-    request = delete_request(call.arguments, call.flags)
+    request = delete_request(call.arguments, call.flags, partial(_command_line, call))
     show = call.output.formatter(show_deleted, show_delete_fields)
-    if len(call.arguments) == 2 and not call.flags["range"]:
-        call.console.error_line(
-            "Note: two keys are a range, from the first up to the second. Confirm that with --range."
-        )
     show(call.send(rpcs.DELETE_RANGE, request))
 
 

@@ -107,11 +107,13 @@ def _read_paragraph(call: Invocation, prompt: str, parse: Callable[[str], Parsed
 
 # Input lines -------------------------------------------------------------------------------
 _BLANKS = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
+# The repetitions are possessive. Otherwise the engine would keep about 130 bytes for each character, in case
+# it has to go back.
 _WORD = re.compile(
-    r"""(?P<double>"(?:[^"\\]|\\.)*")|'(?P<single>[^']*)'"""
+    r"""(?P<double>"(?:[^"\\]++|\\.)*+")|'(?P<single>[^']*)'"""
     r"""|(?P<bare>[^'"\t\n\f\r ][^\t\n\f\r ]*)"""
 )
-_LITERAL = re.compile(r'"(?:[^"\\]|\\.)*"|`[^`]*`')
+_LITERAL = re.compile(r'"(?:[^"\\]++|\\.)*+"|`[^`]*`')
 _BARE = re.compile(r"[^\t\n\v\f\r \x85\xa0]+")
 _GAP = re.compile(r"[ \t\r\v\f]*")
 
@@ -156,6 +158,11 @@ def split_words(line: str) -> list[str]:
         else:
             words.append(match["single"] if match["single"] is not None else match["bare"])
     return words
+
+
+def _join_words(words: list[str]) -> str:
+    """Returns a line that `split_words` splits into these words."""
+    return " ".join(word if re.fullmatch(r"[\w/.:=-]+", word) else quote_text(word) for word in words)
 
 
 class _Scanner:
@@ -215,6 +222,11 @@ def parse_compare(line: str) -> pb.Compare:
     if key is None or operator is None or value is None:
         shown = f"{target}({quote_text(key or '')}) {operator or ''} {quote_text(value or '')}"
         raise _invalid(f"malformed comparison: {line}; got {shown}", _COMPARE_HELP)
+    if strip(rest[scanner.at :]):
+        raise _invalid(
+            f"malformed comparison: {line} (text after the value)",
+            "Write each comparison on a line of its own. The transaction succeeds if all of them hold.",
+        )
     if target not in _TARGETS:
         raise _invalid(
             f"malformed comparison: {line} (unknown target {target})",
@@ -269,7 +281,8 @@ def parse_operation(line: str) -> pb.RequestOp:
             raise _invalid(f"invalid txn request: {line}", advice)
         return pb.RequestOp(request_put=put_request(arguments, flags, read_value=bytes))
     if name == "del":
-        return pb.RequestOp(request_delete_range=delete_request(*_read_flags(line, delete, words[1:])))
+        arguments, flags = _read_flags(line, delete, words[1:])
+        return pb.RequestOp(request_delete_range=delete_request(arguments, flags, _join_words))
     raise _invalid(f"invalid txn request: {line}", "Operations are: get, put and del.")
 
 

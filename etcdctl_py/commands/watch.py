@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft.cli.command import command
 from miniraft.cli.console import to_bytes, to_text
-from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_arguments
+from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_arguments, refuse_extra
 from miniraft.cli.flags import PREFIX, FlagError, FlagSet, number, switch
 from miniraft.cli.output import name_of, plain
 from miniraft.client import messages as pb
@@ -63,11 +63,12 @@ def watch_spec(
         named = [word for word in named if word]
     if not named:
         raise bad_arguments(_BAD_NUMBER, "Give the key to watch: watch <key>, or watch --prefix <prefix>.")
+    refuse_extra(named, 2, "watch", "Two keys are a range. A command to run comes after --.")
     return WatchSpec(_create_request(named, flags), command)
 
 
 def _create_request(named: list[str], flags: dict[str, Any]) -> pb.WatchCreateRequest:
-    keys = Keys(*map(to_bytes, named[:2]))
+    keys = Keys(*map(to_bytes, named))
     if flags["prefix"]:
         if keys.end:
             raise bad_arguments("`range_end` and `--prefix` are mutually exclusive")
@@ -107,11 +108,10 @@ def watch(call: Invocation) -> None:
     With --interactive, each line of standard input is 'watch [options] <key> [range_end]' or 'progress'.
     """
     if call.flags["interactive"]:
+        call.take_at_most(0, "With --interactive, the keys come from standard input.")
         _run_interactively(call)
         return
     spec = watch_spec(call.arguments, call.before_dash, call.flags, call.console.environment)
-    if call.before_dash is None:
-        call.note_ignored(2)
     show = _view(call)
     responses = _open(call, spec)
     for response in receive_each(call, responses, responses.next):

@@ -29,6 +29,7 @@ def show_help(call: Call) -> None:
     context, rest = find(call.context.program, call.arguments)
     if rest and isinstance(context.command, Group):
         raise unknown_command(context, rest[0])
+    call.take_at_most(len(call.arguments) - len(rest), "Give only the name of the command.")
     for line in help_lines(context):
         call.console.line(line)
 
@@ -36,6 +37,7 @@ def show_help(call: Call) -> None:
 @command("options")
 def options(call: Call) -> None:
     """List the options that apply to all commands."""
+    call.take_at_most(0)
     line = call.console.line
     line("The following options can be passed to any command:\n")
     for row in _aligned(_flags(call.context.program.flags)):
@@ -46,6 +48,7 @@ def options(call: Call) -> None:
 @command("version")
 def version(call: Call) -> None:
     """Show the version of etcd whose program this one is compatible with."""
+    call.take_at_most(0)
     call.console.line(f"{call.context.program.name.removesuffix('-py')} version: {ETCD_VERSION}")
     call.console.line(f"API version: {API_VERSION}")
 
@@ -195,6 +198,7 @@ def completion(program: str) -> Group:
 
     def declare(shell: str) -> None:
         def write(call: Call) -> None:
+            call.take_at_most(0)
             name = _called_name(call.console) or f"{program}-py"
             script = _SCRIPTS[shell].replace("etcdctl_py", name.replace("-", "_"))
             call.console.write(script.replace("etcdctl-py", name).encode())

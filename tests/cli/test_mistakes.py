@@ -120,11 +120,11 @@ def test_the_first_wrong_word_is_reported(line, said):
     assert said in error_of(line)
 
 
-def test_a_put_of_two_words_stores_the_first_like_etcdctl_and_suggests_quotes(member):
+def test_a_put_of_two_words_stores_nothing_and_suggests_quotes(member):
     ours = run_ours("put", "A", "hello", "world", environment=member)
-    assert (ours.code, ours.out) == (0, b"OK\n")
-    assert "ignored: world\n  A value with spaces needs quotes" in ours.error_text
-    assert run_ours("get", "A", environment=member).out == b"A\nhello\n"
+    assert (ours.code, ours.out) == (128, b"")
+    assert "but got 3\n  A value with spaces needs quotes" in ours.error_text
+    assert run_ours("get", "A", environment=member).out == b""
     assert not run_ours("put", "A", "hello world", environment=member).error_text
 
 

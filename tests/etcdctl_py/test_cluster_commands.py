@@ -49,7 +49,7 @@ def without_times(outcome):
             ("endpoint", "status", "--cluster"),
             ("endpoint", "--cluster", "hashkv"),
             ("endpoint", "hashkv", "--rev", "2"),
-            ("endpoint", "status", "ignored", "--hex"),
+            ("endpoint", "status", "--hex"),
             ("member", "list"),
             ("member", "list", "--hex"),
             ("alarm", "list"),

@@ -1,11 +1,13 @@
 """--cluster takes its endpoints from the member list, and says what that means for the result."""
 
+import json
 import re
 
-from miniraft.testing import Etcd
+from miniraft.testing import Etcd, EtcdCluster
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.waiting import until
 
 COMMANDS = ("endpoint health", "endpoint status", "endpoint hashkv", "defrag")
 
@@ -37,3 +39,26 @@ def test_a_voter_without_a_client_url_is_named():
         ours = run_ours(endpoints, "endpoint", "status", "--cluster")
     assert (ours.code, len(ours.out.splitlines())) == (0, 1)
     assert re.match(rf"Warning: left out the voter \w+ \({peer_url}\), ", ours.error_text)
+
+
+def test_a_cluster_is_unhealthy_while_a_voter_has_not_joined():
+    peer_url = f"http://127.0.0.1:{free_port()}"
+    with EtcdCluster(2) as cluster:
+        endpoints = f"--endpoints={cluster.url('n1')}"
+        health = (endpoints, "endpoint", "health", "--cluster", "-w=json")
+        until(lambda: run_ours(*health).code == 0, "a healthy cluster")
+        addition = (endpoints, "member", "add", "n3", f"--peer-urls={peer_url}")
+        until(lambda: run_ours(*addition).code == 0, "the addition")
+        ours = run_ours(*health)
+    assert (ours.code, ours.last_error) == (1, "Error: unhealthy cluster")
+    assert [row["endpoint"] for row in json.loads(ours.out) if not row["health"]] == [peer_url]
+
+
+def test_the_leader_is_defragmented_last():
+    with EtcdCluster(2) as cluster:
+        for member in cluster.client.cluster.members():
+            cluster.client.cluster.move_leader(member.id)
+            url = cluster.url(member.name)
+            until(lambda name=member.name: cluster.leader == name, "the new leader")
+            ours = run_ours(f"--endpoints={url}", "defrag", "--cluster")
+            assert [url in line for line in ours.out.decode().splitlines()] == [False, True]

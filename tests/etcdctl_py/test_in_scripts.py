@@ -114,7 +114,7 @@ def test_keep_alive_and_the_mirror_outlast_a_restart(address, tmp_path):
             assert run_ours("--endpoints", address, "put", "copied/key", value).code == 0
         for run in (mirror, lasting):
             run.wait_for(b"; retrying.")
-        assert short.process.wait(PATIENCE_SECONDS) == 0
+        assert short.process.wait(PATIENCE_SECONDS) == 2
         assert short.out.endswith(b"expired or revoked.\n")
         assert b"not renewed within its TTL" in short.err
         renewals = lasting.out.count(b"keepalived")

@@ -74,8 +74,7 @@ def test_ranges_and_their_order(servers):
         ("get", "r/", "--prefix=false"),
         ("get", b"r/\xff", "--prefix"),
         ("get", b"\xff\xff", "--prefix"),
-        ("get", "r/a", "r/b", "r/c"),
-        ("put", "r/z", "1", "2"),
+        ("put", "r/z", "1"),
         *(
             ("get", "r/", "--prefix", f"--sort-by={target}", f"--order={order}")
             for target in ("", "create", "KEY", "Modify", "VALUE", "VERSION")
@@ -86,15 +85,6 @@ def test_ranges_and_their_order(servers):
     servers.compare("del", "r/a", "r/c", "--range")
     servers.compare("get", "r/", "--prefix")
     servers.compare("del", "r/", "--from-key")
-
-
-def test_a_delete_of_two_keys_is_a_range_and_says_so(servers):
-    for key in ("two/a", "two/b", "two/c"):
-        servers.prepare("put", key, "x")
-    ours = servers.compare("del", "two/a", "two/c")
-    assert ours.out == b"2\n"
-    assert "--range" in ours.error_text
-    servers.compare("del", "two/c")
 
 
 @pytest.mark.parametrize(

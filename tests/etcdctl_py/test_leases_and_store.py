@@ -48,7 +48,6 @@ def test_inspecting_a_lease(servers, output):
         ("lease", "timetolive", "123", "--keys"),
         ("lease", "keep-alive", "--once", lease),
         ("lease", "keep-alive", "--once", "123"),
-        ("lease", "keep-alive", "123"),
         ("lease", "list"),
         ("get", "leased"),
     ):
@@ -118,6 +117,14 @@ def test_a_watch_with_an_unsupported_format_is_refused_immediately(server):
     assert (ours.code, ours.last_error) == (4, "Error: table not supported as output format")
 
 
+@pytest.mark.parametrize("output", FORMATS)
+def test_keep_alive_fails_without_its_lease(server, output):
+    """etcdctl exits with 0."""
+    ours = run_ours("--endpoints", server, "lease", "keep-alive", "123", "-w", output)
+    assert (ours.code, ours.last_error) == (2, "Error: lease 0000000000000123 is no longer kept alive")
+    assert ours.out == (b"lease 0000000000000123 expired or revoked.\n" if output == "simple" else b"")
+
+
 @pytest.mark.slow
 def test_keep_alive_renews_until_the_lease_is_gone(server):
     lease = grant(server, ttl_seconds=2)
@@ -128,7 +135,7 @@ def test_keep_alive_renews_until_the_lease_is_gone(server):
     lines = ours.out.decode().splitlines()
     assert lines[:2] == [f"lease {lease:0>16} keepalived with TTL(2)"] * 2
     assert lines[-1] == f"lease {lease:0>16} expired or revoked."
-    assert ours.code == 0
+    assert ours.code == 2
 
 
 @pytest.mark.programs

@@ -1,6 +1,7 @@
 """txn: its language and its answers, against the real etcdctl."""
 
 import random
+import tracemalloc
 
 import pytest
 from hypothesis import given, settings
@@ -50,7 +51,6 @@ def test_interactive_prompts(servers):
 
 
 COMPARES = [
-    'val("k") = "v" ignored',
     "val(`k`) = `v`",
     'val( "k") = "v"',
     'val("k" ) = "v"',
@@ -95,9 +95,6 @@ def test_comparisons_are_parsed_alike(servers, line):
 
 OPERATIONS = [
     'put q a"b',
-    "put q 'a b'c",
-    'put q "a b"c',
-    'put q x"a b"',
     "put q ''",
     'put q ""',
     "put q '",
@@ -108,14 +105,12 @@ OPERATIONS = [
     'put q "\\q"',
     'put q "\\\'"',
     'put q "\\ud800"',
-    "put q `a b`",
-    "put q 'it''s'",
+    "put q `a`",
     "put q --lease=0 v",
     "put q --lease zz v",
     "put -- q -v",
     'put q "-v"',
     'put q "--prev-kv"',
-    "put q b c d",
     "put q",
     "put",
     "get",
@@ -170,6 +165,42 @@ def test_input_that_makes_etcdctl_panic_is_explained(server, line, message):
     ours = run_ours("--endpoints", server, "txn", stdin=text(line, "", "", "", ""))
     assert ours.code == 3
     assert message in ours.last_error
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "put q 'a b'c",
+        'put q "a b"c',
+        'put q x"a b"',
+        "put q `a b`",
+        "put q 'it''s'",
+        "put q b c d",
+        "get a b c",
+    ],
+)
+def test_an_operation_of_which_etcdctl_drops_a_part_is_refused(line):
+    with pytest.raises(CommandError, match="argument"):
+        parse_operation(line)
+
+
+def test_a_comparison_of_which_etcdctl_drops_a_part_is_refused():
+    with pytest.raises(CommandError, match="text after the value"):
+        parse_compare('mod("a") = "0" && mod("b") = "0"')
+
+
+@pytest.mark.parametrize(
+    ("parse", "form"), [(parse_operation, 'put k "{}"'), (parse_compare, 'val("k") = "{}"')]
+)
+def test_a_long_quoted_value_takes_little_memory(parse, form):
+    line = form.format("x" * 1_000_000)
+    tracemalloc.start()
+    try:
+        parse(line)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 10 * len(line)
 
 
 def test_a_lease_can_be_compared(server):

@@ -49,6 +49,8 @@ def doctor(call: Invocation) -> None:
     With --from-log it reads logs of etcd or miniraft, opens no connection, and judges the state at their end:
       doctor --from-log n1.log n2.log.gz
     """
+    if "from-log" not in call.given:
+        call.take_at_most(0, "To examine members, name them in --endpoints. For log files, add --from-log.")
     is_json = wants_json(call)
     report = _read_logs(call) if "from-log" in call.given else _examine(call, is_json=is_json)
     if is_json:
