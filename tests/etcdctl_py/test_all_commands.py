@@ -60,7 +60,7 @@ COMMANDS = {
     "elect": "--listen -l",
     "make-mirror": (
         "--prefix --rev --max-txn-ops --dest-prefix --no-dest-prefix --dest-cert --dest-key --dest-cacert"
-        " --dest-insecure-transport --dest-user --dest-password"
+        " --dest-insecure-transport --dest-user --dest-password --delete-extra-keys --keep-extra-keys"
     ),
     "check perf": _SCALE,
     "check datascale": _SCALE,

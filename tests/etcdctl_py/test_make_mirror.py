@@ -137,7 +137,8 @@ def test_existing_keys_and_changes_are_copied(sites, tmp_path, tool, source, tar
     source, target = sites["source", source], sites["target", target]
     source.fill(BEFORE)
     target.fill(ALREADY_THERE)
-    with mirror(tmp_path, tool, source, target, *FLAGS[mapping]) as run:
+    keeping = ["--keep-extra-keys"] if tool == "etcdctl-py" else []
+    with mirror(tmp_path, tool, source, target, *FLAGS[mapping], *keeping) as run:
         wait_until_holds(run, target, ALREADY_THERE | mapped(BEFORE, mapping))
         for change in CHANGES:
             source.call(change)

@@ -66,7 +66,7 @@ def _mirror(trial, first_keys, changes):
     assert b"may still be applied" in run.err
     assert b"run this command again" in run.err
     trial.other.put("app/meanwhile", "1")
-    with start(trial.address, *re.findall(r"--rev=\d+", run.err.decode())):
+    with start(trial.address, *re.findall(r"--rev=\d+", run.err.decode())[-1:]):
         until(is_equal, "the copy after resuming")
     raise OutcomeUnknownError(Code.UNAVAILABLE, run.err.decode())
 

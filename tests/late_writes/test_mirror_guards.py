@@ -65,7 +65,10 @@ def test_no_key_of_another_client_is_touched(address, client, tmp_path):
     foreign = client.put("b/0", "foreign").revision
     for name in "123":
         client.put(f"a/{name}", "1")
-    with WriteRelay(address, 5, LATE) as relay, mirror(tmp_path, address, relay.address) as run:
+    with (
+        WriteRelay(address, 5, LATE) as relay,
+        mirror(tmp_path, address, relay.address, "--keep-extra-keys") as run,
+    ):
         wait_for_copy(run, client, "3")
         overwritten = [client.put(f"b/{name}", "foreign").revision for name in "12"]
         for value in "12":
@@ -97,7 +100,7 @@ def test_a_user_who_may_only_write_can_mirror(address, client, tmp_path):
         client.auth.grant_role(name, name)
     client.call(rpcs.ROLE_GRANT_PERMISSION, pb.AuthRoleGrantPermissionRequest(name="writer", perm=only_write))
     client.auth.enable()
-    users = ("--user=root:secret", "--dest-user=writer:secret")
+    users = ("--user=root:secret", "--dest-user=writer:secret", "--keep-extra-keys")
     try:
         # The relay takes the write that would have shown that guards are denied.
         with WriteRelay(address, 2, LATE) as relay, mirror(tmp_path, address, relay.address, *users) as run:
