@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import io
 import json
 import os
 import pty
@@ -13,7 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from etcdctl_py.cli import run
+from miniraft.cli.console import Console
 from miniraft.client import Client, NoSpaceError, delete, prefix, put
+from miniraft.client.connection import Connection
+from miniraft.client.keyspace import TransactionResult
 from tests.support.etcdctl import Running, run_ours, running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -141,6 +146,57 @@ def test_a_key_that_looks_like_a_url_with_a_password_is_unchanged_in_the_printed
     assert operator.values("dsn/") == []
 
 
+def test_an_undo_touches_only_what_the_revert_has_written(operator):
+    client = operator.client
+    for name in ("changed", "deleted", "overwritten", "untouched"):
+        past = client.put(f"own/{name}", "old").revision
+    client.transaction(then=[put("own/changed", "new"), delete("own/deleted"), delete("own/overwritten")])
+    client.put("own/created", "new")
+    _, err = operator.run("revert", "own/", "--prefix", "--to-rev", str(past), "--yes")
+    for name in ("later", "overwritten", "untouched"):
+        client.put(f"own/{name}", "foreign")
+    _, err = operator.run(*without_connection(printed_command(err)), "--yes", code=1)
+    assert "changed later: own/overwritten." in err
+    assert {pair.key.decode(): pair.text for pair in client.get_range(prefix("own/"))} == {
+        **dict.fromkeys(("own/changed", "own/created"), "new"),
+        **dict.fromkeys(("own/later", "own/overwritten", "own/untouched"), "foreign"),
+    }
+
+
+def test_an_undo_covers_an_interrupted_write_but_not_those_in_between(operator, monkeypatch):
+    client, perform = operator.client, Connection.perform
+    for hundred in range(3):
+        past = client.transaction(then=[put(f"parts/{hundred}{n:02}", "1") for n in range(100)]).revision
+    before = client.delete(prefix("parts/")).revision
+
+    async def interrupted(connection, operation, **options):
+        result = await perform(connection, operation, **options)
+        if "repeatable" in options and isinstance(result, TransactionResult) and result.revision > before:
+            if result.revision > before + 1:
+                raise KeyboardInterrupt
+            client.put("parts/foreign", "2")
+        return result
+
+    console = Console(io.BytesIO(), io.BytesIO(), io.BytesIO(), {})
+    with monkeypatch.context() as patch:
+        patch.setattr(Connection, "perform", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            run(
+                ["--endpoints", operator.address, "revert", "parts/", "--prefix", f"--to-rev={past}", "-y"],
+                console,
+            )
+    undo = without_connection(printed_command(console.stderr.getvalue().decode()))
+    assert undo[-2:] == ["--written-at", f"{before + 1},{before + 3}"]
+    operator.run(*undo, "--yes")
+    assert operator.values("parts/") == [b"2"]
+
+
+@pytest.mark.parametrize("revisions", ["", "x", "5", "9-8", "7,"])
+def test_written_at_needs_revisions_after_the_earlier_one(operator, revisions):
+    _, err = operator.run("revert", "k", "--to-rev=5", f"--written-at={revisions}", code=128)
+    assert "--written-at needs revisions" in err
+
+
 def test_json(operator):
     r = operator.client.put(b"json/\xff", '{"a":1}').revision
     operator.client.put(b"json/\xff", '{"a":2}')
@@ -165,7 +221,10 @@ def test_json(operator):
     ]
     found = json.loads(operator.run(*words, "--yes")[0])
     assert found["result"] == {"written": 1, "conflicts": [], "expired": [], "too_large": []}
-    assert without_connection(found["undo"]) == ["revert", "json/", "--prefix", "--to-rev", str(r + 1)]
+    assert (
+        without_connection(found["undo"])
+        == f"revert json/ --prefix --to-rev {r + 1} --written-at {r + 2}".split()
+    )
     assert json.loads(operator.run("history", "none", "-w", "json")[0])["changes"] == []
 
 
