@@ -123,9 +123,19 @@ def test_a_shared_secret(method):
     assert tokens.verify(tokens.sign(ANN, NOW), NOW) == ANN
 
 
+def as_jwk(key, algorithm):
+    return jwt.PyJWK(jwt.get_algorithm_by_name(algorithm).to_jwk(key, as_dict=True), algorithm)
+
+
+def token_with(claims, key, algorithm="HS256"):
+    return jwt.encode(claims, as_jwk(key, algorithm), algorithm)
+
+
 def test_the_claims_are_etcds():
     tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
-    claims = jwt.decode(tokens.sign(ANN, NOW), SECRET, algorithms=["HS256"], options={"verify_exp": False})
+    claims = jwt.decode(
+        tokens.sign(ANN, NOW), as_jwk(SECRET, "HS256"), algorithms=["HS256"], options={"verify_exp": False}
+    )
     assert claims == {"username": "ann", "revision": 7, "exp": int(NOW) + 60}
 
 
@@ -141,18 +151,18 @@ def test_forged_and_malformed_tokens_are_refused():
     good = {"username": "root", "revision": 1, "exp": NOW + 60}
     other_key = rsa.generate_private_key(65537, 2048)
     forged = [
-        jwt.encode(good, other_key, algorithm="RS256"),
-        jwt.encode(good, RSA_KEY, algorithm="RS512"),  # not the configured method
-        jwt.encode(good, "0123456789abcdef" * 4, algorithm="HS256"),
+        token_with(good, other_key, algorithm="RS256"),
+        token_with(good, RSA_KEY, algorithm="RS512"),  # not the configured method
+        token_with(good, "0123456789abcdef" * 4, algorithm="HS256"),
         jwt.encode(good, None, algorithm="none"),
-        jwt.encode({**good, "username": 5}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({**good, "revision": "1"}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({**good, "revision": True}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({"username": "root"}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({**good, "exp": "late"}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({**good, "revision": float("inf")}, RSA_KEY, algorithm="RS256"),
-        jwt.encode({**good, "padding": "x" * 10_000}, RSA_KEY, algorithm="RS256"),
-        jwt.PyJWS().encode(b"[]", RSA_KEY, algorithm="RS256"),
+        token_with({**good, "username": 5}, RSA_KEY, algorithm="RS256"),
+        token_with({**good, "revision": "1"}, RSA_KEY, algorithm="RS256"),
+        token_with({**good, "revision": True}, RSA_KEY, algorithm="RS256"),
+        token_with({"username": "root"}, RSA_KEY, algorithm="RS256"),
+        token_with({**good, "exp": "late"}, RSA_KEY, algorithm="RS256"),
+        token_with({**good, "revision": float("inf")}, RSA_KEY, algorithm="RS256"),
+        token_with({**good, "padding": "x" * 10_000}, RSA_KEY, algorithm="RS256"),
+        jwt.PyJWS().encode(b"[]", as_jwk(RSA_KEY, "RS256"), algorithm="RS256"),
         "",
         "a.b.c",
         "letters.12",
@@ -160,7 +170,7 @@ def test_forged_and_malformed_tokens_are_refused():
     ]
     for token in forged:
         assert error_message(tokens.verify, token, NOW) == "etcdserver: invalid auth token"
-    assert tokens.verify(jwt.encode(good, RSA_KEY, algorithm="RS256"), NOW) == AuthenticatedUser("root", 1)
+    assert tokens.verify(token_with(good, RSA_KEY, algorithm="RS256"), NOW) == AuthenticatedUser("root", 1)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +195,7 @@ def test_unusable_keys_are_refused(options, text):
 
 def test_a_token_is_refused_before_its_time_even_if_it_was_verified_before():
     tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
-    token = jwt.encode({"username": "ann", "revision": 7, "nbf": NOW}, SECRET)
+    token = token_with({"username": "ann", "revision": 7, "nbf": NOW}, SECRET)
     assert tokens.verify(token, NOW) == ANN
     assert error_message(tokens.verify, token, NOW - 1) == "etcdserver: invalid auth token"
 
@@ -193,7 +203,7 @@ def test_a_token_is_refused_before_its_time_even_if_it_was_verified_before():
 def test_claims_that_etcd_does_not_read_may_be_anything():
     tokens = JwtTokens(JwtOptions("HS256", 60.0, private_key=SECRET))
     claims = {"username": "ann", "revision": 7, "sub": 5, "jti": 5, "aud": "other", "iat": NOW + 99}
-    assert tokens.verify(jwt.encode(claims, SECRET), NOW) == ANN
+    assert tokens.verify(token_with(claims, SECRET), NOW) == ANN
 
 
 @pytest.mark.filterwarnings("error")
@@ -206,5 +216,5 @@ def test_any_file_is_a_secret(secret):
     signed, _, signature = token.rpartition(".")
     assert base64.urlsafe_b64decode(signature + "=") == hmac.digest(secret, signed.encode(), "sha256")
     assert tokens.verify(token, NOW) == ANN
-    other_method = jwt.encode({"username": "root", "revision": 1}, RSA_KEY, algorithm="RS256")
+    other_method = token_with({"username": "root", "revision": 1}, RSA_KEY, algorithm="RS256")
     assert error_message(tokens.verify, other_method, NOW) == "etcdserver: invalid auth token"
