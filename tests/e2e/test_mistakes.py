@@ -20,7 +20,7 @@ from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Difference, Introduction, Record, Verdict, compare
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
-from miniraft.server.peers.handshake import Refused
+from miniraft.server.peers.handshake import PeerRefusal
 from miniraft.tools.migrate.restore import RestoreRequest, restore_snapshot
 from tests.e2e.operating import Operator, fix_in_log, last_words, part_of
 from tests.support.free_ports import free_port
@@ -189,7 +189,7 @@ def test_a_member_that_stops_does_not_send_its_own_fix_to_its_peer():
     own = Introduction(2, 2, "m2", NEW_DIRECTORY, records=(Record(2),))
     reason = stop_messages.left_out(own, Introduction(1, 1, "m1"), ["http://m2:2380"])
     assert "move this data directory away" in reason
-    received = Refused.read(Refused.of(Verdict(Difference.CLUSTER, reason, must_stop=True), "m2"))
+    received = PeerRefusal.read(PeerRefusal.of(Verdict(Difference.CLUSTER, reason, must_stop=True), "m2"))
     assert split(reason).evidence in received.message
     assert split(received.message).fix == "see the end of the log of m2"
 

@@ -115,8 +115,11 @@ class ClientConnection(SocketConnection):
             close_if_revoked(self.transport, revoked_now(self.crl_file))
 
     async def ask(self, method: str, request: bytes, timeout_ms: int, metadata: Headers = ()) -> bytes:
-        """Makes a unary call and returns the response. Raises TimeoutError, and the errors of `Call.read`."""
-        call = Call(self.http, method, timeout_ms, metadata)
+        """Makes a unary call and returns the response.
+
+        Raises TimeoutError, and the errors of `OutgoingCall.read`.
+        """
+        call = OutgoingCall(self.http, method, timeout_ms, metadata)
         try:
             call.send_message(request)
             call.end_requests()
@@ -134,7 +137,7 @@ class ClientConnection(SocketConnection):
         self.write_output()
 
 
-class Call(_Call, GrpcClientCall):
+class OutgoingCall(_Call, GrpcClientCall):
     """A call to another server."""
 
     _is_broken = False  # the connection was closed, which ended the call

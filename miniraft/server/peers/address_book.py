@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _KEY_BYTES = 32  # of both keys of Ed25519
 
 
-class Contact(NamedTuple):
+class KnownPeer(NamedTuple):
     """A peer's listed URL, the IP address at which it last answered, and its public key."""
 
     url: str
@@ -79,7 +79,7 @@ class AddressBook:
     """This member's key pair and its contacts. Without a `path`, they last only as long as the process."""
 
     def __init__(self, path: Path | None = None) -> None:
-        self.contacts: dict[int, Contact] = {}
+        self.contacts: dict[int, KnownPeer] = {}
         self._path = path
         self._private_key = self._public_key = b""
         self._is_changed = False
@@ -113,7 +113,7 @@ class AddressBook:
         """Returns this member's signature; empty if it has no key."""
         return self._signer().sign(claim.encode()) if self._private_key else b""
 
-    def note(self, member_id: int, contact: Contact, members: Container[int]) -> None:
+    def note(self, member_id: int, contact: KnownPeer, members: Container[int]) -> None:
         """Records where a peer has answered, and its key. Drops the contacts that are not in `members`."""
         contacts = {known: contact for known, contact in self.contacts.items() if known in members}
         contacts.pop(member_id, None)
@@ -137,7 +137,7 @@ class AddressBook:
         saved = json.loads(path.read_text())
         private_key, public_key = bytes.fromhex(saved["private_key"]), bytes.fromhex(saved["public_key"])
         contacts = {
-            int(member_id, 16): Contact(url, address, bytes.fromhex(key))
+            int(member_id, 16): KnownPeer(url, address, bytes.fromhex(key))
             for member_id, url, address, key in saved["peers"]
         }
         if (len(private_key), len(public_key)) not in ((0, 0), (_KEY_BYTES, _KEY_BYTES)):

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from miniraft.server.network.calls import ClientConnection
-    from miniraft.server.peers.address_book import Contact
+    from miniraft.server.peers.address_book import KnownPeer
     from miniraft.server.peers.handshake import LocalMember
     from miniraft.server.tls.context import TlsOptions
 
@@ -77,7 +77,7 @@ class Finder:
         found, self._found = self._found, None
         return found
 
-    def search(self, contact: Contact, address: str) -> None:
+    def search(self, contact: KnownPeer, address: str) -> None:
         """Looks for the peer at an IP address in the background; if it is there, `connect` returns that.
 
         `contact` has the peer's URL and the key that it must prove to own.
@@ -94,7 +94,7 @@ class Finder:
             self._found.connection.close()
             self._found = None
 
-    async def dial_proven(self, contact: Contact, address: str) -> ClientConnection:
+    async def dial_proven(self, contact: KnownPeer, address: str) -> ClientConnection:
         """Connects to `address`, and has whoever answers prove that it has the peer's key.
 
         Raises EtcdError, OSError or ValueError if the connection or the proof fails.
@@ -111,7 +111,7 @@ class Finder:
             raise
         return connection
 
-    async def _search(self, contact: Contact, address: str) -> None:
+    async def _search(self, contact: KnownPeer, address: str) -> None:
         await sleep(_HEAD_START_SECONDS)
         if address in self._resolved:
             return
@@ -152,7 +152,7 @@ class Finder:
                 return
 
 
-def _check_proof(answer: bytes, claim: Claim, contact: Contact) -> None:
+def _check_proof(answer: bytes, claim: Claim, contact: KnownPeer) -> None:
     with suppress(DecodeError):
         if claim.is_signed(peer_pb2.ProveReply.FromString(answer).signature, contact.public_key):
             return

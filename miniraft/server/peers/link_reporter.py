@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
+from miniraft.server.peers.handshake import TRANSIENT, PeerRefusal, RefusalKind, describe_member
 from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
 from miniraft.server.tls.handshake import describe_tls_error
@@ -83,7 +83,7 @@ class LinkReporter:
         self._unconfirmed_since = min(self._unconfirmed_since, now) if outcome.lacks_call_back else math.inf
         if now - self._unconfirmed_since >= _UNCONFIRMED_WARNING_SECONDS:
             self._log_one_way(url)
-        elif isinstance(failure, Refused):
+        elif isinstance(failure, PeerRefusal):
             self._log_refusal(url, failure, is_repeated=failure.kind is outcome.previous_refusal)
         elif outcome.was_connected:
             self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
@@ -100,7 +100,7 @@ class LinkReporter:
         )
         self._log("warn", "peer cannot verify this member", url, cause="peer-one-way", error=reason)
 
-    def _log_refusal(self, url: str, refusal: Refused, *, is_repeated: bool) -> None:
+    def _log_refusal(self, url: str, refusal: PeerRefusal, *, is_repeated: bool) -> None:
         if refusal.kind is RefusalKind.CUT:
             self.reason = str(refusal)
             if not is_repeated:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import orjson
 
 from miniraft.common.version import STORAGE_VERSION
-from miniraft.server.peers.handshake import Refused, check_certificate
+from miniraft.server.peers.handshake import PeerRefusal, check_certificate
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -59,7 +59,7 @@ async def _answer(
 ) -> None:
     try:
         await check_certificate(tls, exchange.caller)
-    except Refused as refusal:
+    except PeerRefusal as refusal:
         exchange.respond(403, (_TEXT,), f"{refusal.message}\n".encode())
         return
     own = describe()

@@ -21,7 +21,7 @@ from miniraft.common import system
 from miniraft.datadir.layout import next_incoming_file
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import peer_pb2
-from miniraft.server.network.calls import Call
+from miniraft.server.network.calls import OutgoingCall
 from miniraft.server.peers.codec import snapshot_to_pb
 from miniraft.server.peers.dialing import INSTALL_SNAPSHOT, SERVICE
 
@@ -51,7 +51,7 @@ async def send_snapshot_file(
     thread = ThreadPoolExecutor(1, "snapshot-read")
     file = path.open("rb", buffering=0)
     chunks = _chunks(file)
-    call = Call(connection.http, SERVICE + INSTALL_SNAPSHOT)
+    call = OutgoingCall(connection.http, SERVICE + INSTALL_SNAPSHOT)
     try:
         first = peer_pb2.SnapshotChunk(
             hello=hello,

@@ -10,7 +10,7 @@ import pytest
 from miniraft.errors import Code, NotLeader
 from miniraft.http.http2 import Http2Settings
 from miniraft.server.network import connections
-from miniraft.server.network.calls import Call, CallError, ServedCall, connect
+from miniraft.server.network.calls import CallError, OutgoingCall, ServedCall, connect
 from miniraft.server.network.listener import Listener, ListenerOptions
 from tests.support.waiting import eventually, run_with_timeout
 
@@ -84,7 +84,7 @@ async def served(http2=HTTP2):
 def test_messages_go_back_and_forth(method):
     async def scenario():
         async with served() as (_, connection, _):
-            call = Call(connection.http, method)
+            call = OutgoingCall(connection.http, method)
             call.send_message(b"first")
             if method == "/t.T/echo":
                 assert await call.read() == b"first"
@@ -123,7 +123,7 @@ def test_a_timeout_or_disconnect_cancels_the_handler():
             with pytest.raises(TimeoutError):
                 await connection.ask("/t.T/wait", b"", 50)
             await eventually(lambda: len(application.cancelled) == 1)
-            call = Call(connection.http, "/t.T/wait")
+            call = OutgoingCall(connection.http, "/t.T/wait")
             assert await call.read() == b"waiting"
             connection.transport.abort()
             await eventually(lambda: len(application.cancelled) == 2)
@@ -136,7 +136,7 @@ def test_a_timeout_or_disconnect_cancels_the_handler():
 def test_flow_control_blocks_a_sender_until_the_handler_reads():
     async def scenario():
         async with served() as (application, connection, _):
-            call = Call(connection.http, "/t.T/take")
+            call = OutgoingCall(connection.http, "/t.T/take")
             message, sent = b"x" * 200_000, 0
 
             async def send():
@@ -170,7 +170,7 @@ def test_a_silent_server_is_noticed_by_unanswered_pings(monkeypatch):
                 await connection.ask("/t.T/echo", b"", 5000)
             assert not connection.is_closed_by_peer
         async with served(quick._replace(ping_timeout_ms=60_000)) as (_, connection, _):
-            call = Call(connection.http, "/t.T/wait")
+            call = OutgoingCall(connection.http, "/t.T/wait")
             assert await call.read() == b"waiting"
             pinged_ms = set()  # a ping that is not answered would be the last one
             await eventually(lambda: pinged_ms.add(connection.http._ping_sent_ms) or len(pinged_ms) > 4)

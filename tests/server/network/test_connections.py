@@ -11,7 +11,7 @@ from miniraft.api.application import ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.client.transport.async_sockets import _Link
 from miniraft.http.http2 import Http2Settings
-from miniraft.server.network.calls import Call, ClientConnection, connect
+from miniraft.server.network.calls import ClientConnection, OutgoingCall, connect
 from miniraft.server.network.listener import AcceptedConnection, Listener
 from tests.api.admission.rig import Member
 from tests.http import wire
@@ -31,7 +31,7 @@ def test_output_for_a_closed_socket_is_dropped():
             )
             await asyncio.sleep(0)  # until the write of the preface has had its turn
             transport.abort()  # as after a reset: the connection learns of it in the loop's next turn
-            Call(connection.http, "/etcdserverpb.KV/Range", 1000, ()).send_message(b"")
+            OutgoingCall(connection.http, "/etcdserverpb.KV/Range", 1000, ()).send_message(b"")
             await asyncio.sleep(0)
         return errors
 

@@ -8,7 +8,7 @@ import pytest
 from miniraft.member.host import ASK_LEASES, PeerUnreachableError
 from miniraft.raft.message import Heartbeat
 from miniraft.server.peers import link
-from miniraft.server.peers.handshake import RefusalKind, Refused
+from miniraft.server.peers.handshake import PeerRefusal, RefusalKind
 from miniraft.server.peers.questions import QuestionChannel
 from tests.server.peers.test_peer_identity import two_ends
 from tests.server.peers.test_peer_messages import append
@@ -122,7 +122,7 @@ def test_a_member_that_cannot_be_called_back_gets_twice_the_time_at_each_attempt
         async with pair(tmp_path) as (one, two):
             monkeypatch.setattr(QuestionChannel, "ask", asked := AsyncMock(side_effect=errors))
             for _ in errors:
-                with pytest.raises(Refused, match="cannot be asked"):
+                with pytest.raises(PeerRefusal, match="cannot be asked"):
                     await one.transport.admit(two.local.hello(1))
             assert [call.args[2] // 1000 for call in asked.call_args_list] == [200, 400, 800, 1000]
 
@@ -141,7 +141,7 @@ def test_a_url_is_repeated_a_few_times_only_if_the_call_back_is_missing(
 
     async def scenario():
         async with two_ends(tmp_path) as (one, two), End(tmp_path / "3", 3) as first:
-            first.transport.admit = AsyncMock(side_effect=Refused(kind, "refused"))
+            first.transport.admit = AsyncMock(side_effect=PeerRefusal(kind, "refused"))
             two.transport.admit = AsyncMock()
             one.transport.set_members([member(2, first.url, two.url)])
             await eventually(lambda: two.transport.admit.called)

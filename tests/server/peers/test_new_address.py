@@ -14,7 +14,7 @@ from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.network import names
 from miniraft.server.peers import finder, link
-from miniraft.server.peers.address_book import AddressBook, Claim, Contact
+from miniraft.server.peers.address_book import AddressBook, Claim, KnownPeer
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial
 from miniraft.server.peers.handshake import RefusalKind
 from miniraft.server.tls.context import TlsOptions
@@ -243,6 +243,6 @@ def test_addresses_that_could_not_be_saved_are_saved_when_the_next_peer_connects
         book.note(2, contact, {2})
         await book.close()
 
-    path, contact = tmp_path / "missing" / "peers", Contact("http://two.test:2380", NEW, bytes(32))
+    path, contact = tmp_path / "missing" / "peers", KnownPeer("http://two.test:2380", NEW, bytes(32))
     asyncio.run(scenario())
     assert AddressBook(path).contacts == {2: contact}

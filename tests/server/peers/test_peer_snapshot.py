@@ -72,7 +72,7 @@ def test_a_large_snapshot_does_not_fill_the_memory(tmp_path):
 
 def test_the_sender_may_be_only_a_few_megabytes_ahead_of_the_receivers_disk(tmp_path, monkeypatch):
     windows = []
-    drain = snapshots.Call.drain
+    drain = snapshots.OutgoingCall.drain
 
     async def record_window(call):
         windows.append(call.connection.initial_window_bytes)
@@ -82,7 +82,7 @@ def test_the_sender_may_be_only_a_few_megabytes_ahead_of_the_receivers_disk(tmp_
         async with pair(tmp_path) as (one, _):
             assert await one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 1000))
 
-    monkeypatch.setattr(snapshots.Call, "drain", record_window)
+    monkeypatch.setattr(snapshots.OutgoingCall, "drain", record_window)
     asyncio.run(scenario())
     assert 1_000_000 < max(windows) < 10_000_000
 
@@ -327,7 +327,7 @@ def test_a_receiver_gives_up_on_a_silent_sender(tmp_path, monkeypatch):
 @pytest.mark.parametrize("error", [None, ConnectionResetError], ids=["unconfirmed", "broken"])
 def test_a_transfer_fails_unless_the_receiver_confirms_it(tmp_path, monkeypatch, error):
     call = Mock(read=AsyncMock(return_value=None), drain=AsyncMock(), check=Mock(side_effect=error))
-    monkeypatch.setattr(snapshots, "Call", lambda *_: call)
+    monkeypatch.setattr(snapshots, "OutgoingCall", lambda *_: call)
     file = data_file(tmp_path, 10)
     with pytest.raises(error or ConnectionError):
         asyncio.run(snapshots.send_snapshot_file(Mock(), peer_pb2.Hello(), snapshot_message(), file))

@@ -432,6 +432,6 @@ def test_a_callers_address_is_matched_by_dns_in_both_directions(tmp_path, monkey
     monkeypatch.setattr(handshake, "name_of", AsyncMock(return_value="a.reverse.test"))
     pem = Path(CertificateAuthority(tmp_path).issue("caller", names).cert_file).read_text()
     caller = Mock(host="127.0.0.1", certificate=ssl.PEM_cert_to_DER_cert(pem))
-    with nullcontext() if is_accepted else pytest.raises(handshake.Refused, match="is not covered"):
+    with nullcontext() if is_accepted else pytest.raises(handshake.PeerRefusal, match="is not covered"):
         asyncio.run(handshake.check_certificate(TlsOptions(), caller, ["known.test"]))
     asyncio.run(handshake.check_certificate(TlsOptions(checks_source=False), caller))

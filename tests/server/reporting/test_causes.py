@@ -12,7 +12,7 @@ import pytest
 import miniraft
 from miniraft.common.advice import Advice, Cause, Fix, Setting, split
 from miniraft.server.network.calls import CallError
-from miniraft.server.peers.handshake import RefusalKind, Refused
+from miniraft.server.peers.handshake import PeerRefusal, RefusalKind
 from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import with_system_cause
 
@@ -82,9 +82,9 @@ def test_a_message_is_taken_apart_in_the_log(caplog):
 
 @pytest.mark.parametrize(("length", "fix"), [(None, "stop it"), (b"", ""), (b"x", ""), (b"9" * 5000, "")])
 def test_the_remedy_of_a_refusal_stays_apart_at_the_other_member(length, fix):
-    sent = Refused(RefusalKind.REMOVED_MEMBER, Advice("it is removed", Fix(". "), "stop it"))
+    sent = PeerRefusal(RefusalKind.REMOVED_MEMBER, Advice("it is removed", Fix(". "), "stop it"))
     metadata = sent.metadata if length is None else (sent.metadata[0], (sent.metadata[1][0], length))
-    received = Refused.read(CallError(sent.code, "it is removed. stop it", metadata))
+    received = PeerRefusal.read(CallError(sent.code, "it is removed. stop it", metadata))
     assert (received.message, split(received.message).fix) == ("it is removed. stop it", fix)
 
 

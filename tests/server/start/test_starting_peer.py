@@ -3,7 +3,7 @@
 import asyncio
 
 from miniraft.member.identity import recognition
-from miniraft.server.peers.handshake import RefusalKind, Refused
+from miniraft.server.peers.handshake import PeerRefusal, RefusalKind
 from miniraft.server.peers.link import PeerLink
 from tests.support.servers import TestCluster, linearizable_get, put
 
@@ -15,7 +15,7 @@ def test_an_answer_at_a_url_outside_the_member_list_ends_the_wait(tmp_path, monk
     async def refuse_once_then_use_another_url(link, url):
         if link not in refused:
             refused.add(link)
-            return Refused(RefusalKind.NOT_READY, "it is starting")
+            return PeerRefusal(RefusalKind.NOT_READY, "it is starting")
         return await attempt(link, url.replace("127.0.0.1", "localhost"))
 
     async def scenario():
