@@ -24,9 +24,9 @@ from tests.support.servers import TestCluster, as_asyncio, get, put, single_conf
 from tests.support.waiting import eventually, run_with_timeout
 
 
-def describe(server, **caller):
+def describe(url, **caller):
     request = DescribeRequest(**caller).SerializeToString()
-    return describe_peer(server.peer_urls[0], TlsOptions(), int(1000 * PATIENCE_SECONDS), request)
+    return describe_peer(url, TlsOptions(), int(1000 * PATIENCE_SECONDS), request)
 
 
 @pytest.fixture
@@ -69,9 +69,10 @@ def test_a_waiting_member_says_that_it_is_empty_and_probes_an_unlisted_caller(wa
     async def scenario():
         probes = []
         caller = await asyncio.start_server(lambda _, writer: probes.append(writer.close()), "127.0.0.1", 0)
-        async with caller, waiting_member() as server:
+        own = (f"http://127.0.0.1:{free_port()}",)
+        async with caller, waiting_member(listen_peer_urls=own):
             url = f"http://127.0.0.1:{caller.sockets[0].getsockname()[1]}"
-            reply = await describe(server, member_name="m2", peer_urls=[url])
+            reply = await describe(own[0], member_name="m2", peer_urls=[url])
             assert (reply.member_name, reply.is_empty) == ("m1", True)
             await eventually(lambda: probes, "a probe of the caller")
 
@@ -90,7 +91,7 @@ def test_a_waiting_member_is_alive_but_not_ready(waiting_member):
 def test_a_running_member_names_its_desired_members(start_member, on_loop):
     server = start_member()
     desired = server.placement.desired_members = f"m1={server.peer_urls[0]}"
-    reply = on_loop(describe(server))
+    reply = on_loop(describe(server.peer_urls[0]))
     assert (reply.wanted_members, reply.is_empty) == (desired, False)
 
 
