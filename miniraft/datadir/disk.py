@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft.common import system
 from miniraft.common.advice import Advice, Setting
+from miniraft.common.small_file import replace_small_file
 from miniraft.datadir.file_view import FileView
 from miniraft.storage.log.disk import AppendFile, Disk
 
@@ -134,11 +135,8 @@ class RealDisk(Disk):
 
 
 def replace_file(path: Path, text: str) -> None:
-    """Durably and atomically gives a small file these contents. Blocks. Raises OSError."""
-    unfinished = path.with_suffix(".tmp")
-    system.write_synced(unfinished, text.encode(), FILE_MODE)
-    unfinished.replace(path)
-    sync_directory(path.parent)
+    """Durably and atomically gives a file of the data directory this text. Blocks. Raises OSError."""
+    replace_small_file(path, text.encode(), mode=FILE_MODE, is_synced=True, draft=path.with_suffix(".tmp"))
 
 
 def sync_directory(directory: Path) -> None:

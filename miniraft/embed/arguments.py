@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 from collections.abc import Mapping
 
 from miniraft.embed.members import EXAMPLE
@@ -11,10 +10,13 @@ from miniraft.embed.members import EXAMPLE
 def text_of(value: object, argument: str) -> str:
     """Returns an argument as text, without a byte order mark and surrounding space. Raises ValueError."""
     if isinstance(value, bytes):
-        is_wide = value.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # as PowerShell writes
-        value = value.decode("utf-16" if is_wide else "utf-8", errors="replace")
+        try:
+            value = value.decode()
+        except UnicodeDecodeError:
+            raise ValueError(f"{argument} is not UTF-8: decode it, and give the text") from None
     if not isinstance(value, str):
         raise ValueError(f"{argument} is of type {type(value).__name__}: give the text itself")  # noqa: TRY004
+    # An invisible mark that only one instance's file has would give that instance another secret.
     return value.removeprefix("\ufeff").strip()
 
 

@@ -32,12 +32,14 @@ from typing import Any, NamedTuple
 
 from miniraft.certs import ClientFiles, client_certificate
 from miniraft.common import system
+from miniraft.common.small_file import replace_small_file
 from miniraft.common.version import RELEASE
 from miniraft.datadir.layout import identity_file
 from miniraft.local.control import MAX_SOCKET_PATH
 
 SOCKET_NAME, TOOLS_SOCKET_NAME = "client.sock", "tools.sock"
 IS_STARTING = "the member is starting"
+_FILE_MODE = 0o600
 _PRIVATE_MODE = 0o700
 _FITS_IN_A_URL = re.compile(r"[\w/. +@~-]+", re.ASCII)
 
@@ -152,7 +154,7 @@ class MemberDirectory:
         self._store_settings(json.dumps(settings._asdict()))
 
     def _store_settings(self, text: str) -> None:
-        system.rename_durably(self._draft(text, is_synced=True), self.settings_file)
+        replace_small_file(self.settings_file, text.encode(), mode=_FILE_MODE, is_synced=True)
 
     def undo_trial(self) -> bool:
         """Replaces settings on trial by the last ones that worked, or deletes them if there are none.
@@ -181,24 +183,12 @@ class MemberDirectory:
 
     def write(self, file: Path, text: str) -> None:
         """Replaces a file atomically."""
-        self._draft(text).replace(file)
+        replace_small_file(file, text.encode(), mode=_FILE_MODE, is_synced=False)
 
     def check_writable(self) -> None:
         """Raises OSError if no status could be written now, as on a full disk."""
-        self._draft(IS_STARTING).unlink()
-
-    def _draft(self, text: str, *, is_synced: bool = False) -> Path:
-        descriptor, name = tempfile.mkstemp(".tmp", dir=self.private)
-        try:
-            with os.fdopen(descriptor, "w") as file:
-                file.write(text)
-                if is_synced:
-                    file.flush()
-                    system.sync(descriptor)
-        except OSError:
-            Path(name).unlink()
-            raise
-        return Path(name)
+        with tempfile.TemporaryFile(dir=self.private) as file:
+            file.write(IS_STARTING.encode())
 
 
 def _read(file: Path, known: tuple[str, ...]) -> dict[str, Any]:

@@ -7,6 +7,7 @@ import shlex
 from typing import TYPE_CHECKING
 
 from miniraft.common.program import module_command
+from miniraft.common.small_file import replace_small_file
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -20,10 +21,8 @@ ETCDS_TOOLS = {
 
 def write_launcher(file: Path, command: Sequence[str]) -> None:
     """Writes a script that runs a command with its own arguments added. Raises OSError."""
-    draft = file.with_name(f".{file.name}.{os.getpid()}")  # another terminal may be running the file
-    with open(draft, "wb", opener=lambda name, flags: os.open(name, flags, 0o700)) as opened:
-        opened.write(os.fsencode(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n'))
-    draft.replace(file)
+    script = os.fsencode(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    replace_small_file(file, script, mode=0o700, is_synced=False)  # another terminal may be running the file
 
 
 def write_launchers(directory: Path, modules: Mapping[str, str]) -> None:

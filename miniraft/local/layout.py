@@ -20,7 +20,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.common import system
+from miniraft.common.small_file import replace_small_file
 from miniraft.local.state import MAX_NODES, ClusterError
 from miniraft.raft.quorum import majority
 
@@ -278,10 +278,10 @@ def save(layout: ClusterLayout) -> None:
         "has_changed": layout.has_changed,
         "members": [member._asdict() for member in layout.members],
     }
-    temporary = layout.directory / UNFINISHED_FILE
+    content = f"{json.dumps(document, indent=2)}\n".encode()
+    draft = layout.directory / UNFINISHED_FILE
     try:
-        system.write_synced(temporary, f"{json.dumps(document, indent=2)}\n".encode(), 0o666)
-        system.rename_durably(temporary, layout.directory / LAYOUT_FILE)
+        replace_small_file(layout.directory / LAYOUT_FILE, content, mode=0o666, is_synced=True, draft=draft)
     except OSError as error:
         raise ClusterError(
             f"cannot write to {layout.directory}: {error.strerror}; free space, or choose another --data-dir"

@@ -10,6 +10,7 @@ import pytest
 
 from miniraft.certs.directory import CertificateDirectory, CertificateError
 from miniraft.common import system
+from miniraft.common.whole_file import synced_file
 from miniraft.datadir.disk import replace_file
 from miniraft.embed.directory import EmbedSettings, MemberDirectory
 from miniraft.etcd_files.snapshot.contents import BoltContents
@@ -51,7 +52,8 @@ def test_a_saved_snapshot_and_its_export(tmp_path, tmp_path_factory):
 def test_a_backup_in_a_new_directory(tmp_path):
     with sync_order(tmp_path):
         target = DirectoryTarget(tmp_path / "backups")
-        system.write_synced(target.scratch / "partial", b"data")
+        with synced_file(target.scratch / "partial") as file:
+            file.write(b"data")
         target.store(target.scratch / "partial", "a.db")
     assert target.names() == ["a.db"]
 

@@ -13,7 +13,7 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common import system
+from miniraft.common.small_file import replace_small_file
 from miniraft.local.layout import HOST, MAX_PORT, why_taken
 from miniraft.local.state import ClusterError
 
@@ -119,8 +119,8 @@ def save(settings: LabSettings) -> None:
             raise ClusterError(
                 f"{settings.directory} contains files that are not a control plane's; move it away"
             )
-        system.write_synced(unfinished, f"{json.dumps(saved, indent=2)}\n".encode(), 0o666)
-        system.rename_durably(unfinished, settings.directory / _FILE)
+        content = f"{json.dumps(saved, indent=2)}\n".encode()
+        replace_small_file(settings.directory / _FILE, content, mode=0o666, is_synced=True, draft=unfinished)
     except OSError as error:
         raise ClusterError(
             f"cannot write to {settings.directory}: {error.strerror}; free some space"

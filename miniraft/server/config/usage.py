@@ -6,6 +6,7 @@ import platform
 from typing import TYPE_CHECKING, Any
 
 from miniraft.common import version
+from miniraft.common.gotext import format_duration
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.values import DURATION, FEATURE_GATES
 
@@ -77,14 +78,5 @@ def shown_default(flag: Flag) -> str:
     if isinstance(value, tuple):
         return ",".join(value)
     if flag.kind is DURATION:
-        return _duration(value)
+        return format_duration(round(value * 1e9))
     return str(value)
-
-
-def _duration(seconds: float) -> str:
-    if 0 < seconds < 1:
-        return f"{seconds * 1000:g}ms"
-    for unit, length in (("h", 3600), ("m", 60)):
-        if seconds >= length and seconds % length == 0:
-            return f"{seconds / length:g}{unit}"
-    return f"{seconds:g}s"

@@ -12,7 +12,7 @@ import re
 import secrets
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.whole_file import whole_file
+from miniraft.common.small_file import replace_small_file
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -44,8 +44,7 @@ class LinkFile(NamedTuple):
     def write(self, link: str) -> None:
         """Replaces the link. Raises ClusterError."""
         try:
-            with whole_file(self.path, replace=True) as file:
-                file.write(f"{link}\n".encode())
+            replace_small_file(self.path, f"{link}\n".encode(), mode=0o600, is_synced=True)
         except OSError as error:
             raise ClusterError(f"cannot write the web UI's link to {self.path}: {error.strerror}") from None
 

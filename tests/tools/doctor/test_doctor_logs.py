@@ -319,7 +319,7 @@ def test_a_bug_is_cited_for_the_version_that_wrote_the_line():
     )
 
 
-@pytest.mark.parametrize("end", ["\r", "\r\n"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_line_ends(end):
     (finding,) = findings(end.join([*SERVES, FULL, ""]).encode())
     assert finding["evidence"][0].startswith("stdin:3 ")
@@ -353,7 +353,8 @@ def test_containers_compression_and_encodings(monkeypatch):
     monkeypatch.delattr(socket.socket, "__init__")  # no connection can be opened
     for text in (FULL, f"2026-01-01T10:00:00Z stderr F {FULL}", json.dumps({"log": FULL})):
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
-            data = f"{text}\r\n".encode(encoding)
+            mark = "\ufeff" if encoding.endswith(("-le", "-be")) else ""  # the other codecs add their own
+            data = f"{mark}{text}\r\n".encode(encoding)
             for packed in (data, gzip.compress(data), gzip.compress(data)[:-4]):
                 assert problems(packed) == ["disk-full"]
 

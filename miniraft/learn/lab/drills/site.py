@@ -17,11 +17,11 @@ drill-data/
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.common.small_file import replace_small_file
 from miniraft.local.layout import HOST, MAX_PORT, why_taken
 from miniraft.local.state import ClusterError
 
@@ -244,9 +244,7 @@ def image_of(program: str, version: str) -> str:
 
 def write_json(file: Path, content: Any) -> None:
     """Writes JSON to a file atomically, so that another process never reads half of it."""
-    temporary = file.with_name(f"{file.name}.{os.getpid()}.tmp")
-    temporary.write_text(json.dumps(content))
-    temporary.replace(file)
+    replace_small_file(file, json.dumps(content).encode(), mode=0o666, is_synced=False)
 
 
 def find_directory(given: str | None) -> Path:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import gzip
-import re
 import zlib
 from contextlib import nullcontext
 from pathlib import Path
@@ -92,7 +91,7 @@ def _lines(stream: BinaryIO, on_read: Callable[[int], None]) -> Iterator[str]:
     chunk = read(_CHUNK_BYTES)
     decoder = codecs.getincrementaldecoder(_encoding(chunk))("replace")
     while chunk:
-        *lines, rest = _with_line_feeds(rest + decoder.decode(chunk)).split("\n")
+        *lines, rest = (rest + decoder.decode(chunk)).split("\n")
         rest = rest[:MAX_LINE_CHARACTERS]
         for line in lines:
             yield line[:MAX_LINE_CHARACTERS]
@@ -101,24 +100,6 @@ def _lines(stream: BinaryIO, on_read: Callable[[int], None]) -> Iterator[str]:
         yield rest
 
 
-def _with_line_feeds(text: str) -> str:
-    """Turns lone carriage returns into line feeds, if most lines end that way.
-
-    Otherwise they are message text.
-    """
-    if text.count("\r") - text.count("\r\n") <= text.count("\n"):
-        return text
-    return re.sub(r"\r(?=[^\n])", "\n", text)
-
-
 def _encoding(head: bytes) -> str:
-    """Returns the text encoding of a log, from its first bytes.
-
-    PowerShell writes UTF-16, and an excerpt of such a file lacks the byte order mark.
-    """
-    if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    zeros = tuple(offset for offset, byte in enumerate(head[:4]) if byte == 0)
-    if zeros == (1, 3):
-        return "utf-16-le"
-    return "utf-16-be" if zeros == (0, 2) else "utf-8-sig"
+    """Returns the text encoding of a log, from its byte order mark. PowerShell writes UTF-16."""
+    return "utf-16" if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
