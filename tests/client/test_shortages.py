@@ -19,6 +19,7 @@ from miniraft.client.transport import sockets
 from miniraft.client.transport.interfaces import NoThreadError
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
@@ -163,7 +164,7 @@ def test_an_interrupted_start_is_not_taken_for_a_limit(monkeypatch):
             threading.Lock().release()
 
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
-        patch.setattr(threading.Thread, "start", start)
+        patch_in_this_thread(patch, threading.Thread, "start", start)
         start_thread("interrupted", print)
 
 

@@ -14,6 +14,7 @@ from miniraft.datadir.disk import DirectoryLock
 from miniraft.tools.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import assert_equal, run_ours, run_process, run_real, with_key_count
 from tests.support.free_ports import free_port
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
 from tests.support.server_under_test import MINIRAFT, running_server
@@ -330,7 +331,7 @@ def test_defrag_waits_for_the_directory_as_long_as_timeout_says(snapshot, tmp_pa
     words, lock = ("defrag", "--data-dir", str(tmp_path)), DirectoryLock(tmp_path)
     for flags in ((), ("--timeout=200ms",)):
         assert "another process" in run_ours(*words, *flags, run=etcdutl.run).last_error
-    monkeypatch.setattr(etcdutl.time, "sleep", lambda _: lock.release())
+    patch_in_this_thread(monkeypatch, etcdutl.time, "sleep", lambda _: lock.release())
     assert "Defragmented" in run_ours(*words, "--timeout=0", run=etcdutl.run).error_text
 
 

@@ -29,6 +29,7 @@ from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.log.write_ahead_log import WriteAheadLog
 from miniraft.storage.store import StoreDamaged
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, put
 from tests.support.waiting import eventually
@@ -105,8 +106,8 @@ def test_only_the_first_connection_to_a_voter_shortens_the_election_timeout(star
 def test_timeouts_use_the_monotonic_clock_and_tokens_the_wall_clock(start_member, monkeypatch):
     node = start_member().node
     with monkeypatch.context() as patch:
-        patch.setattr(time, "monotonic", lambda: 5.0)
-        patch.setattr(time, "time", lambda: 9.0)
+        patch_in_this_thread(patch, time, "monotonic", lambda: 5.0)
+        patch_in_this_thread(patch, time, "time", lambda: 9.0)
         assert (node.now_ms(), node.unix_seconds()) == (5000, 9)
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from miniraft.common import system
 from miniraft.server import process
+from tests.support.narrow_faults import patch_in_this_thread
 
 FILES = {
     "fd/0": "",
@@ -52,7 +53,9 @@ def test_setting_the_title_does_not_fail_without_a_complete_stat_file(tmp_path, 
     if content is not None:
         (tmp_path / "stat").write_text(content)
     with monkeypatch.context() as patch:
-        patch.setattr(Path, "read_text", lambda path: (tmp_path / path.name).read_bytes().decode())
+        patch_in_this_thread(
+            patch, Path, "read_text", lambda path: (tmp_path / path.name).read_bytes().decode()
+        )
         system.set_title(["miniraft"])
 
 

@@ -19,6 +19,7 @@ from miniraft.local import layout
 from miniraft.server.start.compose_volume import choose_directory
 from miniraft.tools.backup.targets import DirectoryTarget
 from tests.support.etcdctl import run_ours
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.sync_order import sync_order
 from tests.support.waiting import run_with_timeout
@@ -93,7 +94,7 @@ def test_only_a_file_system_that_cannot_sync_directories_is_excused(tmp_path, mo
     def fail(_):
         raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(system, "sync", fail)
+    patch_in_this_thread(monkeypatch, system, "sync", fail)
     number = errno.EINVAL
     system.sync_name(tmp_path / "file")
     number = errno.EIO

@@ -12,6 +12,7 @@ import pytest
 
 from miniraft.common import system
 from miniraft.datadir.disk import RealDisk
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="imitates macOS on Linux")
@@ -85,8 +86,8 @@ def test_only_a_missing_full_sync_is_replaced_by_fsync(monkeypatch, number, fall
     synced = []
     monkeypatch.setattr(system, "IS_MACOS", True)
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
-    monkeypatch.setattr(fcntl, "fcntl", fail)
-    monkeypatch.setattr(os, "fsync", synced.append)
+    patch_in_this_thread(monkeypatch, fcntl, "fcntl", fail)
+    patch_in_this_thread(monkeypatch, os, "fsync", synced.append)
     if falls_back:
         system.sync_data(-7)
     else:

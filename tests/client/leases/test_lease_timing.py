@@ -14,6 +14,7 @@ from miniraft.client.runtime.threads import Threads
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from tests.client.virtual import ADDRESSES, StreamOfCalls, client, run, unavailable
+from tests.support.narrow_faults import patch_in_this_thread
 
 TTL = 6
 
@@ -124,5 +125,5 @@ def test_the_time_that_the_machine_is_suspended_counts(runtime, monkeypatch):
         return original(clock_id) + (3600 if clock_id == time.CLOCK_BOOTTIME else 0)
 
     before = runtime().now()
-    monkeypatch.setattr(time, "clock_gettime", after_a_suspension)
+    patch_in_this_thread(monkeypatch, time, "clock_gettime", after_a_suspension)
     assert runtime().now() >= before + 3600

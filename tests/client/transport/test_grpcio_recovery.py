@@ -5,6 +5,7 @@ import errno
 import subprocess
 import sys
 import threading
+from types import SimpleNamespace
 
 import grpc.aio
 import pytest
@@ -65,23 +66,35 @@ def test_each_attempt_after_a_failure_has_a_new_channel_which_looks_the_name_up_
 @pytest.mark.parametrize("call", ["get", "watch"])
 @pytest.mark.parametrize("lacking", ["a thread", "a descriptor"])
 def test_the_event_loop_is_started_again_after_a_shortage(etcd, monkeypatch, lacking, call):
-    def fail_once(*_):
+    def start_unless_lacking(thread, start=threading.Thread.start):
+        if thread.name == "grpcio":  # the member and other clients start threads in this process too
+            shortage.undo()
+            refused.append("a thread")
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    def lack_a_descriptor():
         shortage.undo()
-        raise RuntimeError("can't start new thread") if lacking == "a thread" else OSError(errno.EMFILE, "")
+        refused.append("a descriptor")
+        raise OSError(errno.EMFILE, "")
 
     def use_client():
         with Client(etcd.endpoint, transport="grpcio", timeout=PATIENCE_SECONDS) as client:
-            shortage.setattr(*failing_step, fail_once)
+            if lacking == "a thread":
+                shortage.setattr(threading.Thread, "start", start_unless_lacking)
+            else:
+                own_asyncio = SimpleNamespace(**vars(asyncio) | {"new_event_loop": lack_a_descriptor})
+                shortage.setattr(loop_thread, "asyncio", own_asyncio)
             results.append(client.get("a") if call == "get" else client.watch("a", start=1).next())
 
     etcd.client.put("a", "1")
-    results, loops, shortage = [], {}, pytest.MonkeyPatch()
-    failing_step = (threading.Thread, "start") if lacking == "a thread" else (asyncio, "new_event_loop")
+    results, refused, loops, shortage = [], [], {}, pytest.MonkeyPatch()
     monkeypatch.setattr(loop_thread, "_loops", loops)
     caller = threading.Thread(target=use_client, daemon=True)
     caller.start()
     caller.join(PATIENCE_SECONDS)
     assert [result.text for result in results] == ["1"]
+    assert len(refused) == 1
     (loop,) = loops.values()
     loop.call_soon_threadsafe(loop.stop)
 

@@ -27,6 +27,7 @@ from tests.client.relay import Relay
 from tests.support.certificate_forms import Maker, direct
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
@@ -419,7 +420,7 @@ def test_later_connections_prefer_the_route_that_worked(monkeypatch):
             return Mock(recv=io.BytesIO(ESTABLISHED).read)
 
         tried = []
-        monkeypatch.setattr(socket, "create_connection", create_connection)
+        patch_in_this_thread(monkeypatch, socket, "create_connection", create_connection)
         endpoints.connect("http://member.test:2379", 1)
         return tried
 

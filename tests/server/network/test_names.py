@@ -15,6 +15,7 @@ from miniraft.server.config.load import load
 from miniraft.server.network import names
 from miniraft.testing.etcd import Etcd
 from tests.support.free_ports import free_port
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
 from tests.support.waiting import run_with_timeout
@@ -151,7 +152,9 @@ def test_a_lookup_is_repeated_after_an_unexpected_error():
 def test_a_lookup_without_a_thread_fails_like_one_without_an_answer(resolver, monkeypatch):
     resolver.hosts["peer.test"] = ["127.0.0.1"]
     with monkeypatch.context() as patch:
-        patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+        patch_in_this_thread(
+            patch, threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread"))
+        )
         with pytest.raises(socket.gaierror, match="can't start new thread"):
             run_with_timeout(names.look_up("peer.test"))
     assert run_with_timeout(names.addresses_of("peer.test")) == [("127.0.0.1", 0)]

@@ -21,6 +21,7 @@ from miniraft.tools.rescue.evidence import without
 from tests.promises import stored
 from tests.promises.contents import data_of
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
+from tests.support.narrow_faults import patch_in_this_thread
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
 from tests.tools.migrate.in_place.etcds import Session, files_in, start_etcd, start_miniraft, stop
@@ -187,7 +188,7 @@ def test_a_block_that_the_disk_cannot_read_costs_only_itself(tmp_path, monkeypat
         return pread(descriptor, length, offset)
 
     (tmp_path / "file").write_bytes(b"x" * 20000)
-    monkeypatch.setattr(os, "pread", failing)
+    patch_in_this_thread(monkeypatch, os, "pread", failing)
     file = File(tmp_path / "file", "file")
     assert (file.read(96, 30000), file.bad_blocks) == (b"x" * 4000 + bytes(4096) + b"x" * 11808, {1})
     file.close()
