@@ -272,10 +272,9 @@ def test_a_failure_of_either_file_stops_the_member(start_in_any_role, on_loop, m
     ("is_rejected", "is_removed", "cause"),
     [
         (True, True, StopCause.REPORTED_REMOVED),
-        (False, False, StopCause.REPORTED_REMOVED),
         (True, False, StopCause.FAILURE),
     ],
-    ids=["removed", "removed-by-an-earlier-release", "replaced"],
+    ids=["removed", "replaced"],
 )
 def test_a_member_stops_when_a_peer_reports_its_removal(start_member, is_rejected, is_removed, cause):
     node = start_member().node

@@ -62,7 +62,7 @@ class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
     def __init__(self, content: bytes) -> None:
         yaml.composer.Composer.__init__(self)
         yaml.resolver.BaseResolver.__init__(self)
-        parser = yaml.CBaseLoader(content)
+        parser: Any = yaml.CBaseLoader(content)
         self.check_event = parser.check_event
         self.peek_event = parser.peek_event
         self.get_event = parser.get_event

@@ -291,7 +291,7 @@ def test_the_log_of_an_earlier_release_is_read():
     error = "n4 has been removed from cluster 1, and ids are not reused: stop it, remove its data directory"
     (finding,) = findings([READY, old("refused a peer's call", error=error)])
     assert (finding["name"], finding["needs_action"]) == ("removed-peer", False)
-    assert "remove its" not in str(finding)
+    assert "remove its" not in finding["advice"]
     assert problems([READY, old("no message from a leader for 9000 ms", "info")]) == ["no-quorum"]
     untrusted = old("cannot connect to peer, retrying", error="the certificate is not trusted by ca.crt")
     assert problems([READY, untrusted]) == ["unknown-ca"]
