@@ -4,8 +4,10 @@ Commands, flags, variables, exit codes and output are the same as in etcdctl. He
 own.
 
 Modules:
-    cli          the table of commands
-    commands/    one module for each subject, with a function for each command, under `@command`
+    cli              the table of commands
+    commands/        one module for each subject, with a function for each command, under `@command`
+    locked_command   runs the command of `lock`, and stops it in time
+    process_tree     finds and kills the processes of that command
 
 The global flags, the connection and the output formats are in `miniraft.cli`.
 

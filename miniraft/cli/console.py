@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from miniraft.cli.failure import CommandError
 from miniraft.common.gotext import quote_text
@@ -153,28 +153,42 @@ class Console:
     def run(self, words: list[str], variables: dict[str, bytes]) -> int:
         """Runs another program with the same output and additional variables; returns its exit code.
 
+        Raises CommandError if it cannot be started.
+        """
+        import subprocess
+
+        with self.starting(words, variables) as arguments:
+            done = subprocess.run(**arguments, check=False)
+        self.pass_on(done.stdout, done.stderr)
+        return int(done.returncode)
+
+    @contextmanager
+    def starting(self, words: list[str], variables: dict[str, bytes]) -> Iterator[dict[str, Any]]:
+        """Yields the arguments for `subprocess` that start another program. Its errors become CommandError.
+
         As with etcdctl, it inherits our descriptors, such as that of `<(command)`, but not standard input:
-        in a `while read` loop it would swallow the other lines. Raises CommandError if it cannot be started.
+        in a `while read` loop it would swallow the other lines.
         """
         import subprocess
 
         self.flush()
-        environment = self.environment | {name: _for_system(value) for name, value in variables.items()}
-        captured = not self.uses_process_streams
+        output = None if self.uses_process_streams else subprocess.PIPE
         try:
-            done = subprocess.run(
-                [_for_system(to_bytes(word)) for word in words],
-                stdin=subprocess.DEVNULL,
-                close_fds=IS_WINDOWS,  # what Python opens itself is never inherited
-                env=environment,
-                check=False,
-                capture_output=captured,
-            )
+            yield {
+                "args": [_for_system(to_bytes(word)) for word in words],
+                "stdin": subprocess.DEVNULL,
+                "stdout": output,
+                "stderr": output,
+                "close_fds": IS_WINDOWS,  # what Python opens itself is never inherited
+                "env": self.environment | {name: _for_system(value) for name, value in variables.items()},
+            }
         except FileNotFoundError:
             raise CommandError(f"exec: {quote_text(words[0])}: executable file not found in $PATH") from None
         except OSError as error:
             raise CommandError(f"fork/exec {words[0]}: {(error.strerror or str(error)).lower()}") from None
-        if captured:
-            self.stdout.write(done.stdout)
-            self.stderr.write(done.stderr)
-        return done.returncode
+
+    def pass_on(self, output: bytes | None, errors: bytes | None) -> None:
+        """Writes what another program has printed, if it could not inherit these streams."""
+        if not self.uses_process_streams:
+            self.stdout.write(output or b"")
+            self.stderr.write(errors or b"")

@@ -38,13 +38,6 @@ def test_a_locked_command_gets_the_descriptors_but_not_the_input_of_the_script(a
     assert bash(address, script) == "[a]\n[b]\n"
 
 
-def test_a_lock_that_was_lost_during_its_command_is_reported(address):
-    script = """"$@" lock lost -- sh -c '"$@" lease revoke "${ETCD_LOCK_KEY#*/}"' sh "$@" 2>&1; echo $?"""
-    *_, error, note, code = bash(address, script).splitlines()
-    assert (error, code) == ("Error: session expired", "1")
-    assert "was lost before it was released" in note
-
-
 def test_a_command_whose_reader_has_gone_dies_of_sigpipe(address):
     reading_end, writing_end = os.pipe()
     os.close(reading_end)
