@@ -10,7 +10,7 @@ import shlex
 from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory, gettempdir, mkdtemp
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, cast
 
 from miniraft.common.progress import Progress
 from miniraft.datadir.space import require_disk
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 MAX_UNPACKED_BYTES = 32 << 30  # four times the largest database that etcd recommends
 MAX_FILES = 10_000  # in an archive, or examined in a directory
+MAX_TAR_HEADER_BYTES = 32 << 20  # of all entries together, with their names
 _MAX_DEPTH = 8  # of directories
 _MAX_LAYERS = 3  # archives in archives
 _STEP_BYTES = 1 << 20
@@ -180,12 +181,32 @@ def _members(file: IO[bytes], packer: str) -> Iterator[tuple[str, IO[bytes] | No
                 with archive.open(entry) as content:
                     yield entry.filename, None if entry.is_dir() else content
     elif packer == "tar":
-        with tarfile.open(fileobj=file, mode="r:") as tar:
+        limited = _LimitedHeaders(file)
+        with tarfile.open(fileobj=cast("IO[bytes]", limited), mode="r:") as tar:
             for member in tar:
+                limited.is_in_header = False
                 yield member.name, tar.extractfile(member) if member.isreg() else None
+                limited.is_in_header = True
     else:
         with {"gzip": gzip, "bzip2": bz2, "xz": lzma}[packer].open(file) as stream:
             yield "", stream
+
+
+class _LimitedHeaders:
+    """A tar file whose headers have a limit. `tarfile` reads a name into memory, however long it is."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self.is_in_header = True
+        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+        self._file = file
+        self._left_bytes = MAX_TAR_HEADER_BYTES
+
+    def read(self, size_bytes: int) -> bytes:
+        if self.is_in_header:
+            if not 0 <= size_bytes <= self._left_bytes:
+                raise ValueError(f"its headers have more than {MAX_TAR_HEADER_BYTES >> 20} MiB")
+            self._left_bytes -= size_bytes
+        return self._file.read(size_bytes)
 
 
 class _Target:

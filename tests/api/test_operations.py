@@ -13,6 +13,7 @@ import pytest
 import miniraft.pb
 from miniraft.api.operations import OPERATIONS
 from miniraft.api.web.gateway import PREFIX
+from miniraft.common.wire import embedded
 from miniraft.errors import Code
 from miniraft.pb.election_pb2 import CampaignRequest, LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest
@@ -176,6 +177,16 @@ def test_by_grpc(api, path):
         grpc.StatusCode.UNKNOWN,  # elections
     )
     assert "unexpected" not in text
+
+
+@pytest.mark.parametrize("levels", [48, 49, 60])
+def test_the_nesting_of_transactions_has_a_limit_with_a_name(api, levels):
+    raw = embedded(b"\x12", embedded(b"\x12", embedded(b"\x0a", b"nested")))  # success: put the key
+    for _ in range(levels):
+        raw = embedded(b"\x12", embedded(b"\x22", raw))  # success: that transaction
+    answer = request(api.address, "/etcdserverpb.KV/Txn", [framed(raw)])
+    assert answer.grpc_status == (Code.OK if levels == 48 else Code.INVALID_ARGUMENT)
+    assert levels == 48 or answer.grpc_message.endswith("nested too deeply: use at most 48 levels")
 
 
 @pytest.mark.parametrize("path", BY_PATH)

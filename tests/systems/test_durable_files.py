@@ -142,3 +142,13 @@ def test_a_pipe_is_read_once_and_a_file_each_time(tmp_path):
     for content in (b"old", b"new"):
         (tmp_path / "key").write_bytes(content)
         assert system.read_named_file(tmp_path / "key") == content
+
+
+def test_a_named_file_that_is_too_large_is_refused(tmp_path):
+    file = tmp_path / "backup.db"
+    file.touch()
+    os.truncate(file, system.MAX_NAMED_FILE_BYTES)
+    assert len(system.read_named_file(file)) == system.MAX_NAMED_FILE_BYTES
+    os.truncate(file, system.MAX_NAMED_FILE_BYTES + 1)
+    with pytest.raises(OSError, match="larger than 16777216 bytes"):
+        system.read_named_file(file)

@@ -102,3 +102,18 @@ def test_etcdutl_py_takes_a_directory_with_an_archive_and_leaves_nothing_behind(
     done = run_ours("snapshot", "status", str(tmp_path / "backups"), "-w", "json", run=run)
     assert f'"totalSize":{len(DATABASE)}' in done.out.decode()
     assert not [*(tmp_path / "scratch").iterdir()]
+
+
+@pytest.mark.parametrize("kind", [tarfile.GNUTYPE_LONGNAME, tarfile.XHDTYPE])
+def test_a_huge_tar_header_is_refused_before_it_is_read(tmp_path, kind):
+    header = tarfile.TarInfo("x")
+    header.size, header.type = packed.MAX_TAR_HEADER_BYTES + 1, kind
+    (tmp_path / "backup.tar").write_bytes(header.tobuf(tarfile.GNU_FORMAT))
+    with pytest.raises(SnapshotError, match="headers have more than 32 MiB"):
+        packed.unpacked(tmp_path / "backup.tar", tmp_path)
+
+
+def test_the_contents_of_a_tar_file_do_not_count_as_headers(tmp_path, monkeypatch):
+    monkeypatch.setattr(packed, "MAX_TAR_HEADER_BYTES", 10_000)
+    (tmp_path / "backup.tar").write_bytes(tarred({"a": b"a" * 20_000, "b": b"b" * 20_000}))
+    assert (packed.unpacked(tmp_path / "backup.tar", tmp_path) / "b").read_bytes() == b"b" * 20_000
