@@ -307,7 +307,7 @@ def test_an_optional_member_that_is_down_is_removed_only_once_it_is_retired():
         (0, False, False, True),
         (0, True, False, False),
         (7, True, False, True),  # the keys may be those of the backup
-        (0, False, True, False),
+        (0, False, True, True),  # its first learner has failed
         (7, True, True, False),  # it was forced
     ],
 )
