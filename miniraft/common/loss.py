@@ -14,6 +14,7 @@ Every command in a report passes through `Loss.check`, so a new diagnosis cannot
 
 from __future__ import annotations
 
+import re
 from enum import IntEnum
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
@@ -22,6 +23,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 ALL = "all"
+_DESTRUCTIVE_TEXT = re.compile(
+    r"member (?:remove|add) |remove this member|snapshot restore|with --force-new-cluster|kubectl delete"
+    r"|an empty data directory|move (?:it|its|this) [a-z ]{0,20}away"
+    r"|remove (?:its data directory|member/snap/db)"
+)
 
 
 class Permission(IntEnum):
@@ -81,6 +87,18 @@ def declare(text: str, members: Sequence[Observed]) -> Loss:
                 refusal=f"{member.name} is running: {member.sign_of_life}. To give up its data, stop it first"
             )
     return _check_quorum(frozenset(member.id for member in lost), members)
+
+
+def without_destructive_advice(quoted: str) -> str:
+    """Cuts a quoted log line off before it recommends a destructive command, which may no longer apply.
+
+    A member logs its remedies in the field `fix`, which is not quoted, but a log file may hold any text.
+    """
+    found = _DESTRUCTIVE_TEXT.search(quoted)
+    if found is None:
+        return quoted
+    before = quoted[: found.start()]
+    return f"{before.rpartition('. ')[0] or before} ..."
 
 
 def _check_quorum(lost_ids: frozenset[int], members: Sequence[Observed]) -> Loss:

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 import miniraft
+from miniraft.common.loss import without_destructive_advice
 from miniraft.server.peers.handshake import RefusalKind
 from miniraft.tools.doctor.logs.lines import classify
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
-from tests.support.destructive import DESTRUCTIVE_TEXT
 from tests.support.etcdctl import run_ours
 
 
@@ -291,7 +291,7 @@ def test_the_log_of_an_earlier_release_is_read():
     error = "n4 has been removed from cluster 1, and ids are not reused: stop it, remove its data directory"
     (finding,) = findings([READY, old("refused a peer's call", error=error)])
     assert (finding["name"], finding["needs_action"]) == ("removed-peer", False)
-    assert "remove its" not in finding["advice"]
+    assert "remove its" not in str(finding)
     assert problems([READY, old("no message from a leader for 9000 ms", "info")]) == ["no-quorum"]
     untrusted = old("cannot connect to peer, retrying", error="the certificate is not trusted by ca.crt")
     assert problems([READY, untrusted]) == ["unknown-ca"]
@@ -373,7 +373,7 @@ def test_every_phrase_leads_to_its_message_and_no_step_is_destructive():
         for phrase in (*message.phrases, *message.generic):
             assert classify(line(phrase.replace("…", "7"))).message is message, phrase
         assert set(message.caused_by) <= set(MESSAGES)
-        assert not DESTRUCTIVE_TEXT.search(message.step)
+        assert without_destructive_advice(message.step) == message.step
 
 
 def test_log_text_stays_text(tmp_path):

@@ -14,9 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from miniraft.client import EtcdError
+from miniraft.common.loss import without_destructive_advice
 from miniraft.tools.doctor.logs.diagnosis import diagnose
 from miniraft.tools.doctor.logs.timeline import Timeline
-from tests.support.destructive import DESTRUCTIVE_TEXT
 from tests.support.doctor import FaultyCluster, issue_again, make_certificates
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import PROGRAMS
@@ -244,4 +244,4 @@ def assert_is_structured(log):
             assert line["cause"], text
             assert line["local-member"], text
         evidence = str({name: value for name, value in line.items() if name != "fix"})
-        assert not DESTRUCTIVE_TEXT.search(evidence)
+        assert without_destructive_advice(evidence) == evidence

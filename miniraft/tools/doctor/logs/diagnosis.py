@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.cli.keys.selection import counted
+from miniraft.common.loss import without_destructive_advice
 from miniraft.common.terminal import printable
 from miniraft.tools.doctor.logs.lines import REMEDY
 from miniraft.tools.doctor.logs.table import MESSAGES, UNKNOWN_ERROR, UNKNOWN_FATAL, UNKNOWN_WARNING, Message
@@ -161,5 +162,6 @@ def _place(seen: _Seen) -> str:
 
 def _quote(seen: _Seen) -> str:
     text = REMEDY.sub(" ...", _STACK.sub(" ...", seen.sighting.line.text)).strip().replace("\t", " ")
+    text = without_destructive_advice(text)
     half = _QUOTED_LETTERS // 2
     return text if len(text) <= _QUOTED_LETTERS else f"{text[:half]} ... {text[-half:]}"
