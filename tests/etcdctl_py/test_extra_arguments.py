@@ -67,3 +67,9 @@ def test_a_delete_of_two_keys_is_refused_and_shows_both_meanings(member, place):
     as_range, *one_by_one = (line.strip() for line in lines if line.startswith("    "))
     assert keys_after(as_range) == ({0}, [b"c d"])
     assert keys_after(*one_by_one) == ({0}, [b"b"])
+
+
+def test_a_password_is_not_dropped_for_a_user_without_one(member):
+    words = ("user", "add", "ann", "--no-password", "--new-user-password=secret")
+    assert run_ours("--endpoints", member.endpoint, *words).code == 128
+    assert run_ours("--endpoints", member.endpoint, "user", "list").out == b""
