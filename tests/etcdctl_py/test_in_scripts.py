@@ -55,7 +55,7 @@ def test_a_command_whose_reader_has_gone_dies_of_sigpipe(address):
 )
 def test_a_signal_ends_a_command_in_the_background_of_a_script(address, tmp_path, words, number):
     """A shell starts such a command with SIGINT ignored."""
-    assert run_ours("--endpoints", address, "put", "led/1", "leader").code == 0
+    assert run_ours("--endpoints", address, "put", "led/1", "leader", "--ttl=600").code == 0
     command = ["sh", "-c", 'trap "" INT; exec "$@"', "sh", *OURS, "--endpoints", address, *words.split()]
     run = Running(tmp_path, command)
     try:
