@@ -9,7 +9,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING
 
 from miniraft.api.operation import stream, unary
-from miniraft.api.services.key_queue import KeyQueue, errors_as_unknown
+from miniraft.api.services.key_queue import CandidateQueue, errors_as_unknown
 from miniraft.errors import ElectionNoLeader, ElectionNotLeader, LeaderKeyMissing
 from miniraft.pb.election_pb2 import (
     CampaignRequest,
@@ -34,7 +34,7 @@ _ELECTION = "/v3electionpb.Election/"
 @unary(_ELECTION + "Campaign", json="election/campaign", is_long=True)
 async def campaign(call: Call, request: CampaignRequest) -> CampaignResponse:
     """Adds a candidate and waits until it is the leader."""
-    queue = KeyQueue(call, request.name)
+    queue = CandidateQueue(call, request.name)
     with errors_as_unknown():
         lease_id = await queue.lease_or_new(request.lease)
         async with queue.entered(lease_id, request.value) as place:
@@ -53,7 +53,7 @@ async def proclaim(call: Call, request: ProclaimRequest) -> ProclaimResponse:
     if not request.HasField("leader"):
         raise LeaderKeyMissing
     leader = request.leader
-    queue = KeyQueue(call, leader.name)
+    queue = CandidateQueue(call, leader.name)
     with errors_as_unknown():
         lease_id = await queue.lease_or_new(leader.lease, leader.key)
         revision = await queue.set_value(leader.key, leader.rev, lease_id, request.value)
@@ -67,7 +67,7 @@ async def resign(call: Call, request: ResignRequest) -> ResignResponse:
         raise LeaderKeyMissing
     leader = request.leader
     with errors_as_unknown():
-        result = await KeyQueue(call, leader.name).give_up(leader.key, leader.rev)
+        result = await CandidateQueue(call, leader.name).give_up(leader.key, leader.rev)
     return ResignResponse(header=call.header(result.revision))
 
 
@@ -77,7 +77,7 @@ async def leader(call: Call, request: LeaderRequest) -> LeaderResponse:
     """Returns the current leader."""
     call.is_read = True
     with errors_as_unknown():
-        revision, pair = await KeyQueue(call, request.name).first()
+        revision, pair = await CandidateQueue(call, request.name).first()
     if pair is None:
         raise ElectionNoLeader
     return LeaderResponse(header=call.header(revision), kv=pair)
@@ -92,7 +92,7 @@ async def observe(call: StreamCall) -> None:
 
 
 async def _observe(call: StreamCall, request: LeaderRequest) -> None:
-    queue = KeyQueue(call, request.name)
+    queue = CandidateQueue(call, request.name)
     last_sent, find_leader = None, queue.first
     while True:
         revision, pair = await find_leader()

@@ -272,6 +272,26 @@ def test_elections_whose_names_are_prefixes_of_each_other_are_independent(api, l
         observed.cancel()
 
 
+def test_an_election_ignores_nested_elections_and_other_keys_below_its_name(api, locks):
+    asking = election.LeaderRequest(name=b"e")
+    observed = api.responses("Election/Observe", asking)
+    locks.wait_for_waiters(1)
+    api.call("KV/Put", PutRequest(key=b"e/settings"))
+    for number in range(20):
+        locks.campaign(b"e/%d" % number, locks.lease(), b"nested").result()
+    assert api.failure("Election/Leader", asking) == ("UNKNOWN", "election: no leader")
+    won = locks.campaign(b"e", locks.lease(), b"one").result()
+    assert next(observed).kv.value == locks.leader(b"e").value == b"one"
+    observed.cancel()
+    locks.wait_for_waiters(0)
+    locks.campaign(b"e/later", locks.lease(), b"nested").result()
+    waiting = locks.campaign(b"e", locks.lease(), b"two")
+    locks.wait_for_waiters(1)
+    assert not waiting.done()
+    locks.resign(won.leader)
+    assert waiting.result().leader.key == locks.leader(b"e").key
+
+
 def test_a_successor_waits_until_the_leader_resigns(locks):
     won = locks.campaign(b"e", locks.lease(), b"one").result()
     waiting = locks.campaign(b"e", locks.lease(), b"two")
