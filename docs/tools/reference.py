@@ -186,7 +186,7 @@ def _commands(group: Group, path: str, above: tuple[Flag, ...]) -> Iterator[str]
 def etcdctl() -> Iterator[str]:
     """`etcdctl-py`."""
     yield "# etcdctl-py\n"
-    yield "The commands have the same names, flags, output and exit codes as etcdctl's."
+    yield "Names, flags, output and exit codes are those of etcdctl, with [exceptions](../differences.md)."
     yield f"It also runs these [commands of miniraft](index.md): {', '.join(map(code, TOOLS))}.\n"
     yield "## Global options\n"
     yield "Each can also be set by an environment variable, such as `ETCDCTL_DIAL_TIMEOUT` for"

@@ -28,10 +28,14 @@ def save(survivor, monkeypatch):
 
 
 def test_a_survivor_is_saved_with_a_warning(save, tmp_path):
-    to_file, to_output = save(tmp_path / "new.db"), save("-")
-    for done, content in ((to_file, (tmp_path / "new.db").read_bytes()), (to_output, to_output.out)):
-        assert (done.code, len(content) % 512) == (0, 32)
-        assert done.error_text.startswith(WARNING)
+    done = save(tmp_path / "new.db")
+    assert (done.code, len((tmp_path / "new.db").read_bytes()) % 512) == (0, 32)
+    assert done.error_text.startswith(WARNING)
+
+
+def test_an_unconfirmed_snapshot_does_not_go_to_standard_output(save):
+    done = save("-")
+    assert (done.code, done.out, "give the name of a new file" in done.error_text) == (5, b"", True)
 
 
 def test_a_survivor_replaces_no_file(save, tmp_path):
