@@ -148,11 +148,14 @@ def _difference(call: Invocation, event: Event) -> list[str]:
 
 def _show(call: Invocation, events: Iterable[Event], compact_revision: int, *, is_partial: bool) -> None:
     line, is_before_cut = call.console.line, False
+    # Lines are printed as they arrive. The long revisions after a restore begin at its compact revision.
+    width = max(len("REVISION"), len(str(compact_revision)))
+    indent = " " * (width + 2)
     for count, event in enumerate(events):
         if not count:
-            line("REVISION  CHANGE   VERSION  KEY")
+            line(f"{'REVISION':>{width}}  CHANGE   VERSION  KEY")
         if is_before_cut and event.revision >= compact_revision:
-            line(f"{'':8}  (above, only the last put of each key: revision {compact_revision} is compacted)")
+            line(f"{indent}(above, only the last put of each key: revision {compact_revision} is compacted)")
         is_before_cut, pair = event.revision < compact_revision, _subject(event)
         details = "(its value is compacted)"
         if pair is not None:
@@ -164,12 +167,12 @@ def _show(call: Invocation, events: Iterable[Event], compact_revision: int, *, i
         if is_partial and may_have_failed(event.revision):
             details += "  (may have failed)"
         version = pair.version if pair else "-"
-        line(f"{event.revision:8}  {_kind(event):7}  {version:>7}  {values.word(event.key)}  {details}")
+        line(f"{event.revision:{width}}  {_kind(event):7}  {version:>7}  {values.word(event.key)}  {details}")
         if call.flags["diff"]:
             if _kind(event) == "changed" and event.previous is None:
-                line(f"{'':10}  (the value before is compacted)")
+                line(f"{indent}  (the value before is compacted)")
             for text in _difference(call, event):
-                line(f"{'':10}{text}")
+                line(f"{indent}{text}")
 
 
 def _fields(call: Invocation, event: Event, *, is_partial: bool) -> dict[str, Any]:
