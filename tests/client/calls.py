@@ -107,6 +107,7 @@ SUBJECTS = {
         pb.WatchCreateRequest(key=f"{name}/a".encode())
     ),
     "Responses": lambda client, name, timeout: client.stream(rpcs.HEALTH_WATCH, pb.HealthCheckRequest()),
+    "Snapshot": lambda client, name, timeout: client.maintenance.snapshot(),
     "Scan": lambda client, name, timeout: client.scan(prefix("listed/"), page_size=1),
     "Changes": lambda client, name, timeout: client.history(prefix("listed/")),
     "RevertPlan": lambda client, name, timeout: _plan(client),
@@ -229,6 +230,7 @@ CALLS = {
     **_feed("WatchResponses"),
     "WatchResponses.ask_for_progress": Call(is_entered=True),
     **_feed("Responses"),
+    **_feed("Snapshot"),
     **_feed("Scan"),
     **_feed("FolderListing"),
     **_feed("Changes"),

@@ -144,10 +144,8 @@ def test_a_key_expires_by_the_ttl_of_its_last_put(client):
 def test_a_ttl_is_any_whole_number(client):
     with client.lock("lock", ttl=5.0), client.lease(5.0), client.election("election").campaign("a", ttl=5.0):
         client.leases.revoke(client.leases.grant(5.0))
-    with client.lease(None) as shortest:
-        assert shortest.ttl > 0
     for use in (client.lease, client.leases.grant, lambda ttl: client.lock("lock", ttl=ttl)):
-        for wrong in (1.5, "5", float("inf"), float("nan")):
+        for wrong in (1.5, "5", None, float("inf"), float("nan")):
             with pytest.raises(ValueError, match=f"^ttl must be a whole number of seconds, not {wrong!r}"):
                 use(wrong)
 

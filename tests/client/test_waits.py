@@ -29,6 +29,7 @@ ENDS_AT_ONCE = {
             "WatchResponses",
             "Observation",
             "Responses",
+            "Snapshot",
             "Scan",
             "FolderListing",
             "Changes",
@@ -36,7 +37,8 @@ ENDS_AT_ONCE = {
         )
         for method in ("exit", "close")
     ),
-    *("AnyClient.enter", "Observation.enter", "Responses.enter", "WatchResponses.ask_for_progress"),
+    *("AnyClient.enter", "Observation.enter", "Responses.enter", "Snapshot.enter"),
+    "WatchResponses.ask_for_progress",
 }
 
 
