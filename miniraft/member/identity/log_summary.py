@@ -3,6 +3,9 @@
 Raft takes an equal index and term to mean an equal entry. That fails once members on stale data directories
 have elected a leader among themselves, for a term that had one already (split brain). So an introduction has
 fingerprints of a few entries, and a peer that has entries at those indexes compares them.
+
+If they differ, the side without a majority exits once the other side has a leader. So does a copy that has
+continued alone, and a learner that is ahead of all voters.
 """
 
 from __future__ import annotations

@@ -1,6 +1,18 @@
 """Detects a stale data directory, and a split brain that began with one, by comparing two introductions.
 
 The subject is the member being checked; the witness is the peer whose member list is the evidence.
+
+A stale copy is recognised only by:
+
+- A peer that knows a later position of the member. Each member publishes the index that it has stored, after
+  each start and once a minute while clients write. So a copy from after the last such report is not
+  recognised this way. A peer that is stale itself may have forgotten the report.
+- The leader, if the member has acknowledged later entries to it during its current term.
+- Any member that was added after the copy, if the copy is from a time when its member was the only voter. For
+  this reason, a sole voter waits 0.4 s at each restart for a peer to connect.
+
+A member that has lost its keyspace is judged by its log alone. If it stopped in the moment between publishing
+its index and storing that entry, it may be taken for stale, and votes only once it has caught up.
 """
 
 from __future__ import annotations
