@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _POLL_SECONDS = 0.2
-_MANUAL = "docs/operating/upgrade.md#compose-volumes"
+_MANUAL = "docs/operating/upgrade.md#steps-for-old-data"
 
 
 async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> None:
