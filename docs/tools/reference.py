@@ -1,13 +1,15 @@
 """Generates the reference pages from the code, so that they are always correct.
 
-    python -m docs.tools.reference    writes the command pages, the log messages and the glossary
+    python -m docs.tools.reference    writes the list of commands, the flags of a member and the glossary
 
-Those are kept in the repository, and a test compares them with the code.
+Those are kept in the repository, and a test compares them with the code. Only the site has the other pages,
+which repeat `--help` and the tables in the source.
 Raises Undescribed for a flag, command, metric or variable without a description.
 """
 
 from __future__ import annotations
 
+import functools
 import inspect
 import re
 import shutil
@@ -34,12 +36,11 @@ from miniraft.tools.doctor.logs.table import MESSAGES
 from miniraft.tools.migrate.etcdutl.commands import ROOT as ETCDUTL
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from miniraft.cli.command import Command
     from miniraft.cli.flags import Flag
 
-LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "reference" / "log-messages.md"
 COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"
 GLOSSARY_PAGE = Path(__file__).parents[1] / "reference" / "glossary.md"
 _DEFINITIONS = Path(__file__).parents[2] / "miniraft" / "view" / "page" / "definitions.js"
@@ -240,15 +241,28 @@ def tool(name: str) -> Iterator[str]:
         yield from _click_command(f"miniraft {name}", import_module(COMMANDS[name].module).command)
 
 
+def _command_tables(page_of: Callable[[str], str]) -> Iterator[str]:
+    for title, group in GROUPS.items():
+        yield f"## {title}\n"
+        rows = ((f"[`miniraft {tool.name}`]({page_of(tool.name)})", tool.summary) for tool in group)
+        yield from table(("Command", "What it does"), rows)
+
+
 def overview() -> Iterator[str]:
-    """The list of all commands."""
+    """The list of all commands in the repository, which links to the manual."""
+    yield "# Commands and flags\n"
+    yield "Each command lists its flags with `--help`, and its link shows how to use it."
+    yield "`etcdctl-py --help` lists the client's commands, and `etcdutl-py --help` those for files."
+    yield "See also [the flags of a member](flags.md).\n"
+    yield from _command_tables(lambda name: f"../../{_USED_IN[name]}")
+
+
+def site_overview() -> Iterator[str]:
+    """The same list on the site, which has a page for each command."""
     yield "# Commands and flags\n"
     yield "These pages have what `--help` prints. See also [the flags of a member](flags.md), the client"
     yield "[etcdctl-py](etcdctl-py.md), and [etcdutl-py](etcdutl-py.md) for files.\n"
-    for title, group in GROUPS.items():
-        yield f"## {title}\n"
-        rows = ((f"[`miniraft {command.name}`]({command.name}.md)", command.summary) for command in group)
-        yield from table(("Command", "What it does"), rows)
+    yield from _command_tables(lambda name: f"{name}.md")
 
 
 def metrics() -> Iterator[str]:
@@ -289,8 +303,12 @@ def environment() -> Iterator[str]:
     yield from table(("Variable", "Meaning"), ((code(name), text) for name, text in VARIABLES.items()))
 
 
-def with_log_messages(page: str) -> str:
-    """Returns LOG_MESSAGES_PAGE with its generated table up to date."""
+def log_messages() -> Iterator[str]:
+    """The lines that `doctor --from-log` knows."""
+    yield "# Log messages\n"
+    yield "`miniraft doctor --from-log` [diagnoses them](../operating/does-not-start.md#2-diagnose-the-logs)."
+    yield "miniraft's own are recognised by [their field `cause`](../operating/monitoring.md#logging),"
+    yield "and those of etcd by their text.\n"
     rows = (
         (
             code([*message.phrases, *message.generic, *message.frames, f"cause={message.ids[0]}"][0]),
@@ -298,8 +316,7 @@ def with_log_messages(page: str) -> str:
         )
         for message in MESSAGES.values()
     )
-    text = "\n".join(table(("The log has, for example", "Likely cause"), rows)).strip()
-    return re.sub(r"(?<=messages.toml -->\n\n)(?:\|.*\n)+", lambda _: f"{text}\n", page)
+    yield from table(("The log has, for example", "Likely cause"), rows)
 
 
 def glossary() -> str:
@@ -313,13 +330,22 @@ def glossary() -> str:
 
 
 # Only the site has these.
-PAGES = {"reference/metrics.md": metrics, "reference/environment.md": environment}
+SITE_COMMAND_PAGES: dict[str, Callable[[], Iterator[str]]] = {
+    "reference/commands/index.md": site_overview,
+    "reference/commands/etcdctl-py.md": etcdctl,
+    "reference/commands/etcdutl-py.md": etcdutl,
+    **{f"reference/commands/{name}.md": functools.partial(tool, name) for name in COMMANDS},
+}
+PAGES = SITE_COMMAND_PAGES | {
+    "reference/log-messages.md": log_messages,
+    "reference/metrics.md": metrics,
+    "reference/environment.md": environment,
+}
 
 
 def command_pages() -> dict[str, str]:
     """Returns the files of COMMAND_PAGES by name. They are kept in the repository."""
-    pages = {"index": overview(), "flags": server_flags(), "etcdctl-py": etcdctl(), "etcdutl-py": etcdutl()}
-    pages |= {name: tool(name) for name in COMMANDS}
+    pages = {"index": overview(), "flags": server_flags()}
     return {f"{name}.md": "\n".join([*lines, _GENERATED_NOTE, ""]) for name, lines in pages.items()}
 
 
@@ -328,5 +354,4 @@ if __name__ == "__main__":
     COMMAND_PAGES.mkdir()
     for file, page in command_pages().items():
         (COMMAND_PAGES / file).write_text(page)
-    LOG_MESSAGES_PAGE.write_text(with_log_messages(LOG_MESSAGES_PAGE.read_text()))
     GLOSSARY_PAGE.write_text(glossary())

@@ -26,6 +26,8 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
         "index.html",
         "learning/guide.html",
         "reference/commands/flags.html",
+        "reference/commands/backup.html",
+        "reference/log-messages.html",
         "reference/metrics.html",
     } <= pages
     flags = (tmp_path / "site" / "reference" / "commands" / "flags.html").read_text()
@@ -48,8 +50,13 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
 def test_the_reference_of_commands_is_what_the_code_gives():
     stored = {file.name: file.read_text() for file in reference.COMMAND_PAGES.glob("*.md")}
     assert stored == reference.command_pages(), "run: python -m docs.tools.reference"
-    page = reference.LOG_MESSAGES_PAGE.read_text()
-    assert page == reference.with_log_messages(page), "run: python -m docs.tools.reference"
+
+
+def test_the_site_has_a_page_for_each_command():
+    pages = {name: "\n".join(lines()) for name, lines in reference.SITE_COMMAND_PAGES.items()}
+    assert "`--keep`" in pages["reference/commands/backup.md"]
+    assert "## member add" in pages["reference/commands/etcdctl-py.md"]
+    assert "| `slow fdatasync` | The disk is too slow. |" in reference.log_messages()
 
 
 def test_the_glossary_is_generated_from_the_web_uis_definitions():
