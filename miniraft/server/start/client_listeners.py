@@ -2,6 +2,16 @@
 
 They are bound first, then serve only viewers (such as `miniraft view`), and serve all clients once the member
 is ready.
+
+On SIGTERM, a member transfers leadership, stops accepting connections, and asks its clients to reconnect
+elsewhere. It ends watches and other streams, and gives pending requests two election timeouts to finish.
+
+An HTTP/2 client with pending requests then has a second to read the last response and close the connection.
+Any other has half a second to acknowledge the shutdown. A client or proxy that stalls for longer can lose
+responses.
+
+A request fails without being applied if it is sent just as the member closes an idle HTTP/1.1 connection, or
+a new connection from which it has read nothing. HAProxy and nginx report that as 502.
 """
 
 from __future__ import annotations
