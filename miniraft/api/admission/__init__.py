@@ -20,4 +20,9 @@ expensive than the scheduler assumes. A client is a connection. Its urgent calls
 a second client, and therefore do not queue behind its other calls.
 
 The same queue orders a flood at a follower, whose window also bounds what it forwards to the leader.
+
+These limits remain. After a stall, a large write that is close to its deadline may be dropped, although it
+could have finished. Entries are applied in order, so a long write delays the later ones of every client. A
+read-only transaction waits behind the queued writes of its connection. Events for existing watches are not
+shared out, but batched. Ending 100,000 calls of a lost connection blocks a member for about a second.
 """

@@ -12,6 +12,12 @@ first, and leave some memory to lighter ones. With a bound of 900:
 
 Complete requests free their memory as the member works. Incomplete ones depend on their senders, so their
 memory is taken back when another request needs it.
+
+First to go are those that have grown by less than 64 KiB in 3 seconds, then those of a connection that holds
+over twice as much. A stream ends with the same error as a request.
+
+Each request counts 4 KiB more than its size, and its decoded copy does not count. A bound below four times
+the largest message, usually 8 MiB, is raised to that.
 """
 
 from __future__ import annotations

@@ -16,6 +16,12 @@ Connections do not report what they have sent: they are polled, so that no path 
 
 The bound has two parts: the main part, and a small lane that keeps medium responses from waiting behind large
 ones. A claim is the memory that is counted for one call.
+
+A small response has up to 16 KiB. A backup counts as small too, and so does a new event of up to 1 MiB for a
+gRPC watch that is not behind. A medium one needs up to 4 MiB, which is enough for any single value, and the
+lane is an eighth of the bound. Waiting connections are served in turn. The bound does not count small
+responses, one message for each observer of an election, or each connection's send buffer of up to about 2
+MiB. Clients that do not read can delay large reads by 10 seconds for every 224 MiB that they have requested.
 """
 
 from __future__ import annotations
