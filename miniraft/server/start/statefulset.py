@@ -1,4 +1,25 @@
-"""Reads a StatefulSet, its pods and its volume claims. The functions block, and raise KubernetesError."""
+"""Reads a StatefulSet, its pods and its volume claims. The functions block, and raise KubernetesError.
+
+The Helm chart sets up what --statefulset needs. Other manifests have to do the same:
+
+- Set `--name` to the pod's name. A member derives the peer URLs of the other pods from its own
+  `--initial-advertise-peer-urls`, by replacing that name.
+- Set `podManagementPolicy: Parallel`, and a termination grace period of 60 s.
+- Create a headless Service with `publishNotReadyAddresses`.
+- Give the pods a service account that may `get` the StatefulSet, and the volume claims of all pods.
+- For rollouts that preserve quorum, also let it `get` and `delete` the pods, set the variable
+  `MINIRAFT_POD_REVISION` to the pod's label `controller-revision-hash`, and make the grace period much
+  longer.
+- To serve only with authentication, mount root's password and name that file in
+  `MINIRAFT_ROOT_PASSWORD_FILE`.
+
+The leader reads the StatefulSet's size about once a second, and follows even a step from five pods to one.
+
+A pod that receives SIGTERM reads the size too. If it is still desired, it stops once the others have quorum
+without it. Otherwise it keeps voting until the leader has removed it, for at most 45 s. A second signal ends
+that wait. The leader removes no member while the size is 0, the StatefulSet is deleted, or the API server
+does not answer.
+"""
 
 from __future__ import annotations
 
