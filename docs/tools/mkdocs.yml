@@ -68,7 +68,7 @@ nav:
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
       - Certificate rules: reference/certificates.md
-      - What doctor checks: reference/doctor.md
+      - Details of doctor: reference/doctor.md
       - Details of history and revert: reference/history-and-revert.md
       - How rescue and open read files: reference/rescue-and-open.md
       - Latency, discovery and the gateway: reference/networking.md

@@ -1,4 +1,8 @@
-"""Checks of what clients ask of the members: watches, leases and reads."""
+"""Checks of what clients ask of the members: watches, leases and reads.
+
+Leases are listed, and up to 20 of them sampled, only if at least 100 expire while `doctor` runs. miniraft
+does not show how long ago a lease has expired, so `lease-backlog` is only for etcd.
+"""
 
 from __future__ import annotations
 

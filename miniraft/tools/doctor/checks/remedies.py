@@ -1,4 +1,10 @@
-"""How to bring back, add or replace a member in the examined deployment."""
+"""How to bring back, add or replace a member in the examined deployment.
+
+In a pod of the Helm chart, or a container of the Compose file, the steps are commands for kubectl or Compose.
+Elsewhere, members whose metric `miniraft_self_heal` is set get what to do with the data directory, and a link
+to the procedure. All others get etcd's steps, which work on miniraft too. `--from-log` gives the same advice
+everywhere.
+"""
 
 from __future__ import annotations
 

@@ -15,6 +15,9 @@ A disk or peer is slow if one row applies:
 
 The last two rows do not apply to one that has recovered. Say a fifth of its timings were slow. Then three of
 fifteen new ones would be slow too, so fifteen that are all fast show a recovery, but five do not.
+
+The limits for backend commits do not apply to miniraft, whose writes do not wait for such a commit. The rate
+of elections is an average since each member's start, and `move-leader` counts as an election.
 """
 
 from __future__ import annotations
