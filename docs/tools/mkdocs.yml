@@ -67,7 +67,6 @@ nav:
       - Differences from etcd: reference/differences.md
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
-      - Certificate rules: reference/certificates.md
       - Details of doctor: reference/doctor.md
       - Details of history and revert: reference/history-and-revert.md
       - How rescue and open read files: reference/rescue-and-open.md

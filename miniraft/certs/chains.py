@@ -3,6 +3,15 @@
 OpenSSL refuses some chains that are valid by these rules; `contexts.py` says how the two work together.
 `cryptography` parses the certificates and checks the signatures. Its own verifier is of no use here, because
 it follows the rules for public web sites. Whatever this module does not understand, it refuses.
+
+Go accepts four kinds of certificate that OpenSSL alone would reject: one with any value of keyUsage or
+nsCertType, or with anyExtendedKeyUsage; one with the same subject as its CA; one whose CA has the same
+subject as another trusted CA; and one whose CA was renewed with its old key.
+
+What only OpenSSL accepts is accepted too, such as SHA-224 signatures, a trusted CA without basicConstraints,
+and a chain that lacks a required policy. Name constraints are the exception, and follow Go: if a CA may not
+issue certificates for b.a.test, its certificates for *.a.test and b.a.test. are refused too. Host names also
+match as in Go, so *.store covers m_0.store and m0.store., and the common name does not count as a host name.
 """
 
 from __future__ import annotations

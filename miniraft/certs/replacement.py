@@ -3,6 +3,11 @@
 Another program may have written the file, so it may also hold a chain and a private key. Whatever the reason
 for a replacement, the file stays as it is unless its new content passes the one check here. Nothing in this
 module does I/O.
+
+The new certificate must fit its key, verify against the same CA, and keep its chain. If the file also holds
+its private key, --new-key replaces that copy too. Examples that fail the check are a renewal of a certificate
+with an RSA-PSS key, and --new-key for a certificate from another CA, or for a file that holds an encrypted
+key.
 """
 
 from __future__ import annotations

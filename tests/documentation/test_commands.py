@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from miniraft import certs
 from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.pages import blocks
@@ -137,6 +138,20 @@ def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
     page = tmp_path / "guide.md"
     page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / "docs" / "learning" / "guide.md").read_text()))
     run_page(clone, page, "Backup and restore")
+
+
+def test_a_ca_is_extended_as_the_docstring_of_certs_says(clone, tmp_path):
+    require_program("openssl")
+    for_clients = "\n".join(re.findall(r"^    (openssl .*)", certs.__doc__, re.MULTILINE))
+    for_peers = re.sub(r"\bca\.", "peer-ca.", for_clients).replace("client.crt", "n1-peer.crt")
+    page = tmp_path / "page.md"
+    page.write_text(
+        '```sh\nmake cluster\neval "$(.venv/bin/miniraft cluster env)"\ncd cluster-data/certs\n'
+        f"{for_clients}\n{for_peers}\nminiraft cluster restart n1\netcdctl-py endpoint health\n```\n"
+        "<!-- `client.crt` prints client.crt: OK -->\n<!-- `n1-peer.crt` prints n1-peer.crt: OK -->\n"
+        "<!-- `endpoint health` prints is healthy -->\n"
+    )
+    run_page(clone, page)
 
 
 PROGRAMS = {

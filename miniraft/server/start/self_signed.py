@@ -4,6 +4,8 @@ They protect against eavesdropping but not against impersonation: a self-signed 
 verified, so members do not verify each other's, and listeners do not require one. As in etcd, they are
 stored in <data-dir>/fixtures/client and <data-dir>/fixtures/peer and reused while both files exist, and
 certificates given by flags take precedence.
+
+Clients need either --insecure-skip-tls-verify, or --cacert with the member's fixtures/client/cert.pem.
 """
 
 from __future__ import annotations
