@@ -69,7 +69,6 @@ nav:
       - Cluster membership: reference/membership.md
       - Details of doctor: reference/doctor.md
       - Details of history and revert: reference/history-and-revert.md
-      - How rescue and open read files: reference/rescue-and-open.md
       - Latency, discovery and the gateway: reference/networking.md
       - The container image: reference/image.md
       - Details of the web UI: reference/web-ui.md

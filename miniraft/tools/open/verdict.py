@@ -1,4 +1,11 @@
-"""Decides whether a finished replay may be served, and what the user is told about it."""
+"""Decides whether a finished replay may be served, and what the user is told about it.
+
+It is refused if the database or the WAL is corrupt or has a gap, if the WAL is from another cluster than the
+backup or a restore lies between the two, or if the member's database differs from the replay. That comparison
+is skipped if a running member writes faster than its database can be copied. The line `Checked` says whether
+it was made. Where etcd's own members may have applied an entry differently (`replay/etcd_rules.py`), the
+result is served, with a line `In doubt`.
+"""
 
 from __future__ import annotations
 
