@@ -68,7 +68,6 @@ nav:
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
       - Details of doctor: reference/doctor.md
-      - Details of history and revert: reference/history-and-revert.md
       - Latency, discovery and the gateway: reference/networking.md
       - The container image: reference/image.md
       - Details of the web UI: reference/web-ui.md
