@@ -70,7 +70,6 @@ nav:
       - Details of doctor: reference/doctor.md
       - Latency, discovery and the gateway: reference/networking.md
       - The container image: reference/image.md
-      - Details of the web UI: reference/web-ui.md
       - HAProxy: reference/haproxy.md
       - The client with older etcd: reference/client-compatibility.md
       - Changelog: changelog.md

@@ -1,4 +1,9 @@
-"""Partitions a viewed cluster, by telling its members over their client ports which peer links to cut."""
+"""Partitions a viewed cluster, by telling its members over their client ports which peer links to cut.
+
+A member forgets the partition when it stops, but the members on the other side keep dropping its messages. A
+running `miniraft view` or `miniraft cluster` also tells a restarted member about the partition again. So two
+groups can reach each other only briefly, and only if members on both sides restart at the same time.
+"""
 
 from __future__ import annotations
 
