@@ -71,7 +71,6 @@ nav:
       - Latency, discovery and the gateway: reference/networking.md
       - The container image: reference/image.md
       - HAProxy: reference/haproxy.md
-      - The client with older etcd: reference/client-compatibility.md
       - Changelog: changelog.md
       - Performance benchmarks: reference/measurements.md
       - Client API: reference/client.md

@@ -119,7 +119,6 @@ def test_a_whole_page(clone, page):
         *sections("docs/programming/client.md"),
         *(found for found in sections("docs/operating/members.md") if found[1] != BY_HAND),
         *sections("docs/operating/certificates.md"),
-        *sections("docs/reference/networking.md"),
     ],
 )
 def test_an_independent_section(clone, page, section):
@@ -152,6 +151,18 @@ def test_a_ca_is_extended_as_the_docstring_of_certs_says(clone, tmp_path):
         "<!-- `endpoint health` prints is healthy -->\n"
     )
     run_page(clone, page)
+
+
+def test_the_gateway_forwards_a_write(clone, tmp_path):
+    page = (ROOT / "docs/reference/networking.md").read_text()
+    (gateway,) = (block.text for block in blocks(page) if block.section == "Gateway")
+    exercise = tmp_path / "page.md"
+    exercise.write_text(
+        "```sh\n. .venv/bin/activate\nminiraft\n"
+        + re.sub(r"--endpoints=\S+", "--endpoints=localhost:2379", gateway)
+        + "```\n\n```console\n$ etcdctl-py --endpoints=127.0.0.1:23790 put greeting hello\nOK\n```\n"
+    )
+    run_page(clone, exercise)
 
 
 PROGRAMS = {
