@@ -13,6 +13,9 @@ A stale copy is recognised only by:
 
 A member that has lost its keyspace is judged by its log alone. If it stopped in the moment between publishing
 its index and storing that entry, it may be taken for stale, and votes only once it has caught up.
+
+A directory is stale if its commit index is below the index that its member published. The length of its log
+proves nothing, because a later leader may have replaced the last entries.
 """
 
 from __future__ import annotations

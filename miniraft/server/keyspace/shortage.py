@@ -4,6 +4,12 @@ The log's current segment is preallocated, and changes that the keyspace cannot 
 full disk only has to be reported at first. When little of that space is left, the member refuses its clients'
 puts and keeps the rest for what an operator needs: deletions, compactions, elections. It recovers by itself
 once there is space again. Entries that other members accept still arrive, and may yet make it stop.
+
+Other shortages do not stop a member either. Without disk space for a copy, a backup is streamed without a
+temporary file, and a defragmentation is refused before it writes anything. Under a limit on address space,
+only the keyspace's size plus 64 MiB is mapped, and the map grows in steps; if it cannot, changes stay in
+memory, and puts are refused from 64 MiB on. LMDB has few slots for readers, so two hashes and two backups run
+at a time, and the others wait.
 """
 
 from __future__ import annotations

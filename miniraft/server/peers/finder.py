@@ -5,6 +5,8 @@ connecting by name does not succeed quickly, a search tries two more addresses: 
 last reached, and the source of any incoming call that claims to be from the peer. Whoever answers there must
 first prove that it has the peer's key (`address_book.py`). Searches run alongside the attempt by name, so an
 impostor cannot delay that attempt.
+
+TLS still checks the certificate against the listed name.
 """
 
 from __future__ import annotations
