@@ -26,6 +26,7 @@ PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "d
 # No block of these pages is run with its page, so their blocks need no title.
 FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade")
 BY_HAND = "Three members with TLS"
+MIGRATION = "tests/documentation/before_migration/one_member.md"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -74,7 +75,7 @@ def clone(tmp_path_factory, other_programs):
 def run_page(clone, *arguments, shell=""):
     """Runs a page or section in a network namespace of its own."""
     environment = ENVIRONMENT
-    if {"docs/operating/from-etcd.md", "Backup and restore"} & set(arguments):
+    if {MIGRATION, "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
     wrapper = (*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK)
     type_in(clone, environment, *arguments, wrapper=wrapper, shell=shell)
@@ -102,7 +103,7 @@ def test_the_readme(clone, shell):
         "docs/learning/guide.md",
         "docs/reference/json-api.md",
         "docs/operating/monitoring.md",
-        "docs/operating/from-etcd.md",
+        MIGRATION,
         "docs/operating/backups.md",
         "docs/operating/doctor.md",
         "docs/operating/du.md",

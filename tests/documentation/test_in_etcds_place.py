@@ -1,4 +1,4 @@
-"""Runs the command lines of the systemd unit and the static pod, with addresses and folders of the test."""
+"""Runs miniraft with the command lines of etcd's unit and static pod, on addresses and files of its own."""
 
 import contextlib
 import functools
@@ -24,7 +24,8 @@ from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
-BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/operating/from-etcd.md").read_text())}
+PAGE = (ROOT / "docs/operating/from-etcd.md").read_text()
+BEFORE = Path(__file__).with_name("before_migration")
 PROGRAMS = Path(sys.executable).parent
 
 
@@ -96,8 +97,10 @@ def machines(tmp_path):
 
 def start_units(machines, directory, program=None):
     """Starts the unit on three machines, and waits until each has told systemd that it is ready."""
-    (line,) = re.findall(r"^ExecStart=(.*)$", BLOCKS["ini"].replace("\\\n", " "), re.MULTILINE)
-    written, *arguments = shlex.split(line)
+    unit = (BEFORE / "etcd.service").read_text().replace("\\\n", " ")
+    _, *arguments = shlex.split(re.search(r"^ExecStart=(.*)$", unit, re.MULTILINE)[1])
+    (changed_lines,) = (block.text for block in blocks(PAGE) if block.kind == "ini")
+    written = re.search(r"^ExecStart=(\S+) …$", changed_lines, re.MULTILINE)[1]
     path = str(directory / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(path)
@@ -134,7 +137,7 @@ def test_the_unit_continues_where_etcd_stopped(machines, tmp_path_factory):
 
 
 def test_the_pod_answers_its_probes_and_serves(machines):
-    (container,) = yaml.safe_load(BLOCKS["yaml"])["spec"]["containers"]
+    (container,) = yaml.safe_load((BEFORE / "etcd.yaml").read_text())["spec"]["containers"]
     program, *arguments = container["command"]
     links = {
         name: target for target, name in re.findall(r"ln -s (\S+) (\S+)", (ROOT / "Dockerfile").read_text())

@@ -1,0 +1,38 @@
+# What kubeadm 1.34 writes, without the probes' timing and the volumes.
+spec:
+  containers:
+  - name: etcd
+    image: registry.k8s.io/etcd
+    imagePullPolicy: IfNotPresent
+    command:
+    - etcd
+    - --advertise-client-urls=https://10.0.0.1:2379
+    - --cert-file=/etc/kubernetes/pki/etcd/server.crt
+    - --client-cert-auth=true
+    - --data-dir=/var/lib/etcd
+    - --feature-gates=InitialCorruptCheck=true
+    - --initial-advertise-peer-urls=https://10.0.0.1:2380
+    - --initial-cluster=cp1=https://10.0.0.1:2380
+    - --key-file=/etc/kubernetes/pki/etcd/server.key
+    - --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379
+    - --listen-metrics-urls=http://127.0.0.1:2381
+    - --listen-peer-urls=https://10.0.0.1:2380
+    - --name=cp1
+    - --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt
+    - --peer-client-cert-auth=true
+    - --peer-key-file=/etc/kubernetes/pki/etcd/peer.key
+    - --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
+    - --snapshot-count=10000
+    - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
+    - --watch-progress-notify-interval=5s
+    ports:
+    - {name: probe-port, containerPort: 2381}
+    startupProbe:
+      httpGet: {host: 127.0.0.1, port: probe-port, path: /readyz}
+    readinessProbe:
+      httpGet: {host: 127.0.0.1, port: probe-port, path: /readyz}
+    livenessProbe:
+      httpGet: {host: 127.0.0.1, port: probe-port, path: /livez}
+  hostNetwork: true
+  securityContext:
+    seccompProfile: {type: RuntimeDefault}
