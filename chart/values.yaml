@@ -121,3 +121,18 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
+
+# What to set on some platforms. Only the first was tested.
+#
+# A ResourceQuota on limits: set resources.limits, and leave room in the quota for two jobs beside the members.
+#
+# An IAM role for S3: set jobs.serviceAccountName to an account that has the role.
+#
+# Karpenter with a terminationGracePeriod: set terminationGracePeriodSeconds to less than that period. Otherwise Karpenter
+# deletes a pod at once instead of evicting it, and only the member's own wait protects quorum.
+#
+# OpenShift: set global.compatibility.openshift.adaptSecurityContext=auto, which lets OpenShift choose the user and group IDs.
+#
+# A service mesh: keep the sidecar out of the members and the jobs. With Istio, put sidecar.istio.io/inject: "false" into
+# podLabels and jobs.podLabels. Members check a peer's source address, which a proxy hides, and a sidecar may keep a job from
+# completing.
