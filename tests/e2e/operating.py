@@ -99,7 +99,7 @@ class Operator:
     def add(self, member, contact):
         """Adds a member as after a loss of quorum, starts it on an empty directory, and promotes it."""
         self.follow_page(_QUORUM_LOSS, "member list", member, contact)
-        self.join(member, self.follow_page(_QUORUM_LOSS, "member add", member, contact), contact)
+        self.join(member, self.follow_page(_REPLACEMENT, "member add", member, contact), contact)
 
     def replace(self, member, contact, member_id):
         """Removes a stopped member, adds it again on an empty directory, and promotes it."""
