@@ -17,6 +17,10 @@ call has left, and it often schedules its own next call. For example, a step of 
 watcher past some events without sending them. So an error that leaves a callback stops the member
 (`stop_after_callback_errors`), and its clients resume at another member or after the restart. Code that
 serves a single call or connection catches its errors, and ends only that call or connection.
+
+The pause before a restart grows from a tenth of a second to five seconds while the task keeps failing. The
+same error of the same task is logged only every five minutes, but `miniraft_task_restarts_total` counts every
+restart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,19 @@
-"""`top`: the busiest clients and prefixes of a miniraft cluster, and who holds the watches."""
+"""`top`: the busiest clients and prefixes of a miniraft cluster, and who holds the watches.
+
+- A client is identified by its address, its user and its user agent. The port is that of its busiest
+  connection, and `+6` means six more. `ss -tnp` on its host shows the port's process. Behind a proxy, the
+  client is the proxy.
+- A request is counted when it ends. Each message on a stream counts too, such as a lease renewal.
+- A transaction that may write counts as a write, under the first key that it may write. Any other transaction
+  counts under a key that it compares or reads. A range and a watch count under their first key.
+- IN and OUT are the bytes of the messages that the members receive and send. A watch's events count for its
+  client, not for a prefix.
+- An unreachable member is named, and the exit code is 1. --endpoints may give another URL for it than the
+  advertised one.
+
+A member counts requests only while `top` runs, which can double the CPU time of a small read. It serves at
+most four `top` commands at once.
+"""
 
 from __future__ import annotations
 

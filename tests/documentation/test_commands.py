@@ -166,6 +166,19 @@ def test_the_gateway_forwards_a_write(clone, tmp_path):
     run_page(clone, exercise)
 
 
+def test_du_shows_that_history_outweighs_a_larger_value(clone, tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text(
+        '```sh\nmake cluster\neval "$(.venv/bin/miniraft cluster env)"\n'
+        'etcdctl-py put /example-app/settings "a value that is written once"\n'
+        'for n in 1 2 3 4 5 6 7 8 9; do etcdctl-py put /example-lock/leader "holder $n"; done\n'
+        "miniraft du\n```\n\n```text\n"
+        "1     28 B    224 B          9  ██░░░░░░░░░░░░░░░░░░  /example-lock/\n"
+        "1     49 B      0 B          1  ████                  /example-app/\n```\n"
+    )
+    run_page(clone, page)
+
+
 PROGRAMS = {
     "miniraft": "miniraft",
     "etcdctl-py": "etcdctl_py",

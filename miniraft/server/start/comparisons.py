@@ -2,6 +2,10 @@
 
 `member/maintenance/corruption_checks.py` makes the decisions. The member then starts again with a copy of the
 majority's keyspace, as after any other damage (`replacement.py`).
+
+A start goes on as soon as a majority agrees. If too few members answer, it serves about three seconds later,
+and keeps asking. A new cluster and a cluster of one member skip the check. So does a cluster whose last write
+deleted its last key after a compaction: as in etcd, the hash of that revision is ambiguous.
 """
 
 from __future__ import annotations
