@@ -51,7 +51,7 @@ _USED_IN = {
     "drill": "learning/drills.md",
     "doctor": "operating/doctor.md",
     "view": "operating/view.md",
-    "ls": "programming/client.md#pagination-folders-and-ttls",
+    "ls": "programming/client.md#large-ranges-ttls-and-history",
     "du": "operating/du.md",
     "history": "operating/undo.md",
     "revert": "operating/undo.md",

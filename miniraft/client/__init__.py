@@ -16,6 +16,11 @@ The top-level modules handle a request: `client.py` has the methods and `keyspac
     undo/       history and revert
     transport/  endpoints, sockets, TLS and proxies
     runtime/    one implementation for threads and asyncio
+
+The logger `miniraft.client` warns of a failover to another member, an interrupted watch, a mirror that has
+stopped, a lost lease, lock or leadership, and a failed endpoint sync. At INFO it logs a resumed watch, a
+mirror that reloads, and synced endpoints. Further failovers from the same member within a minute are at
+DEBUG.
 """
 
 from typing import TYPE_CHECKING

@@ -1,7 +1,11 @@
-"""The recipes of docs/programming/client.md, run verbatim while the cluster's leader is killed."""
+"""The client's recipes in docs/examples/, as programs, and while the cluster's leader is killed."""
 
+import contextlib
+import os
 import re
+import runpy
 import select
+import signal
 import subprocess
 import sys
 import threading
@@ -22,15 +26,71 @@ from tests.client.clusters import on_one_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
-PAGE = (Path(__file__).parents[2] / "docs" / "programming" / "client.md").read_text()
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = (DOCS / "programming" / "client.md").read_text()
+
+
+def example(title):
+    """Returns the path of the program for a heading of the page."""
+    return DOCS / "examples" / f"{title.lower().replace(' ', '_')}.py"
 
 
 def recipe(title):
-    """Returns the functions defined by the code under a heading."""
-    (code,) = re.findall(rf"^### {title}\n\n```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-    functions = {}
-    exec(compile(code, f"docs/programming/client.md: {title}", "exec"), functions)
-    return functions
+    """Returns the functions of that program."""
+    return runpy.run_path(str(example(title)))
+
+
+@contextlib.contextmanager
+def running(title, endpoint, *arguments):
+    """Runs a program as its docstring says, and yields its process. In the end it must exit with 0."""
+    command = [sys.executable, example(title), *arguments]
+    environment = os.environ | {"ETCDCTL_ENDPOINTS": endpoint}
+    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as program:
+        try:
+            yield program
+            assert program.wait(PATIENCE_SECONDS) == 0
+        finally:
+            program.kill()
+
+
+def test_the_page_shows_the_function_of_the_program_for_locks():
+    (shown,) = re.findall(r"^### Distributed locks\n\n```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+    assert shown in example("Distributed locks").read_text()
+
+
+@pytest.mark.slow
+def test_the_programs_that_end_by_themselves(etcd):
+    etcd.client.put("stock/lamp", "0")
+    with running("Conditional update", etcd.endpoint, "stock/lamp", "1"):
+        pass
+    for expected in ("sold\n", "sold out\n"):
+        with running("Distributed locks", etcd.endpoint, "lamp") as program:
+            assert program.stdout.read() == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("title", "arguments", "first_line"),
+    [
+        ("Leader election", ["a"], "leading with the token "),
+        ("Dynamic configuration", [], "{'config/level': '1'}"),
+        ("Work queue", [], "a report"),
+    ],
+)
+def test_the_programs_that_print_until_ctrl_c(etcd, title, arguments, first_line):
+    etcd.client.put("config/level", "1")
+    etcd.client.put("queue/jobs/1", "a report")
+    with running(title, etcd.endpoint, *arguments) as program:
+        assert program.stdout.readline().startswith(first_line)
+        program.send_signal(signal.SIGINT)
+
+
+@pytest.mark.slow
+def test_the_program_that_registers_a_service(etcd):
+    with running("Service discovery", etcd.endpoint, "web", "10.0.0.1") as program:
+        (pair,) = until(lambda: list(etcd.client.get_range(prefix("services/web/"))))
+        assert pair.text == "10.0.0.1"
+        program.send_signal(signal.SIGINT)
 
 
 class Programs:

@@ -27,10 +27,11 @@ def test_every_example_passes_and_mistakes_are_found(tmp_path):
                 assert "type: ignore" not in block.text, page
                 name = f"{page.stem.replace('-', '_')}_md_{block.line}.py"
                 (tmp_path / name).write_text("\n" * block.line + block.text)  # with the page's line numbers
-    assert len(list(tmp_path.iterdir())) >= 20
+    programs = list((ROOT / "docs" / "examples").rglob("*.py"))
+    assert len([*tmp_path.iterdir(), *programs]) >= 25
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     command = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--no-color-output", "."]
-    command += (ROOT / "docs" / "examples").rglob("*.py")
+    command += programs
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
     wrong = re.findall(r"^(.+): error: ", done.stdout, re.MULTILINE)
     assert wrong == [f"mistakes.py:{line}" for line in (2, 3, 4, 5)], done.stdout + done.stderr
