@@ -1,4 +1,13 @@
-"""Three instances of a web service, of which one writes a report every second: docs/programming/embed.md."""
+r"""Three instances of a web service, of which one writes a report every second: docs/programming/embed.md.
+
+uWSGI requires --lazy-apps or --py-call-uwsgi-fork-hooks: by default it forks without telling Python, so
+threaded workers can hang and ignore SIGTERM. Also pass --skip-atexit-teardown, which skips `atexit`
+functions. Otherwise a worker that is stopped while it starts a thread may hang for a minute. In a virtual
+environment, with NAME, MEMBERS and SECRET set:
+
+    uwsgi --master --processes 2 --lazy-apps --enable-threads --die-on-term --skip-atexit-teardown \
+        --virtualenv "$VIRTUAL_ENV" --http-socket 127.0.0.1:8001 --module embed_wsgi:app
+"""
 
 import logging
 import os

@@ -5,6 +5,18 @@ Every such process (a user) supervises, so none depends on the one that started 
 
 A user *enters* when it starts `EmbeddedEtcd`. New settings are on *trial* until the member has started with
 them. If it fails, or the process that tries them dies, the last good ones come back.
+
+A mistake in a deployment does not take the running workers down:
+
+- If a new process has a wrong name or secret, an address that is not local, an unknown host name, a port that
+  is in use, or lacks a package, it gets `EmbedError`. The member is not touched.
+- If the member fails with the new settings, or the new process dies while it starts, the running workers
+  restart the member with the last settings that worked. The member is then down for some seconds.
+- If it has a wrong address for another instance, the cluster goes on, because a member moves only to an
+  address at which it answers.
+
+If the new process has a newer release, the running workers leave restarts of the member to it. If an old
+worker starts after that, the member runs the old release again, until the last such worker has ended.
 """
 
 from __future__ import annotations

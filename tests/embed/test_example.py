@@ -98,8 +98,8 @@ def test_under_uwsgi_it_survives_a_killed_member_and_a_reload_and_then_stops(tmp
     shutil.copytree(ROOT / "docs" / "examples", work)
     environment |= {"NAME": "a", "MEMBERS": f"a={addresses('a')['a']}", "SECRET": new_secret()}
     environment["VIRTUAL_ENV"] = str(Path(shutil.which("uwsgi", path=environment["PATH"])).parents[1])
-    page, port = (ROOT / "docs" / "programming" / "embed.md").read_text(), free_ports(1)[0]
-    command = "exec " + re.search(r"^uwsgi .*", page, re.MULTILINE)[0].replace("8001", str(port))
+    example, port = (work / "embed_wsgi.py").read_text().replace("\\\n", " "), free_ports(1)[0]
+    command = "exec " + re.search(r"^    (uwsgi .*)", example, re.MULTILINE)[1].replace("8001", str(port))
     log = tmp_path / "log"
 
     @contextlib.contextmanager

@@ -2,6 +2,13 @@
 
 A restore from a backup takes revisions back, and later writes use their numbers again. etcd does not tell
 watches: one that resumes waits in silence for its next revision. So before a watch resumes, it asks.
+
+It checks four things:
+
+- The cluster ID is the same.
+- The revision has not decreased.
+- The last change that the watch delivered is still in the cluster's history.
+- The watch has missed no later put. This is checked only for ranges of up to 10,000 keys.
 """
 
 from __future__ import annotations

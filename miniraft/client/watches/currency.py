@@ -11,6 +11,11 @@ that with the revision in the responses of its own member:
     16 s       47            40       it sends a probe, and leaves the member unless the answer has 43
 
 If the read itself fails, nobody knows whether the watch is current. It stays, and its `trouble` says so.
+
+While nothing is written to the cluster, the watches of a client send about one further message a second in
+total, however many they are. With more than about 40 watches, a stream can therefore be silent for over a
+minute; if a proxy closes it as idle, its watch resumes. While other keys are being written, each idle watch
+sends a small message on its stream every 5 seconds, to keep up with the revision.
 """
 
 from __future__ import annotations
