@@ -33,7 +33,7 @@ def with_links_inside(text: str, depth: int) -> str:
     up = "../" * depth
     for source, page in (ELSEWHERE | GENERATED).items():
         text = text.replace(f"]({up}../{source}", f"]({up}{page}")
-    return re.sub(rf"\[([^\]]+)\]\((?:{re.escape(up)}\.\./|benchmarks/)[^)]+\)", r"\1", text)
+    return re.sub(rf"\[([^\]]+)\]\((?:{re.escape(up)}\.\./|benchmarks/|tests/)[^)]+\)", r"\1", text)
 
 
 def prepare() -> None:

@@ -12,4 +12,16 @@ its own. To replay a failed run: `python -m miniraft.sim --seed N --trace`.
     faults/    fault injection
     checkers/  the guarantees that must hold despite the faults
     programs/  users' own programs in a simulated cluster
+
+With `--self-heal`, the members are pods that are deleted and scaled. Their volumes are lost, found again,
+rolled back and restored from a backup, and their logs are corrupted. A simulated operator adds members by
+hand and forces new clusters. Four more things must then hold:
+
+- No second cluster forms, within the limit that the manual states.
+- A voter that is desired, and has its data, is never removed.
+- No member keeps restarting itself.
+- In the end, the voters are exactly the pods. To get there, the operator may only run the commands that the
+  members' logs ask for, and force a cluster after quorum loss.
+
+The option `--auto-defragment` gives longer runs, which check that members take turns.
 """

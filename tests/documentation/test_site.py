@@ -12,7 +12,8 @@ from tests.documentation.pages import headings
 from tests.support.requirements import require_package
 
 ROOT = Path(__file__).parents[2]
-OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "certs/README.md", "benchmarks/README.md"]
+BESIDE_CODE = ("certs", "benchmarks", "tests")
+OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", *(f"{name}/README.md" for name in BESIDE_CODE)]
 
 
 @pytest.mark.programs

@@ -26,6 +26,10 @@ limit on the size of the member's files stands in for a full disk (Linux only).
 The real etcd may panic on a full disk and leave temporary files. Actions that it does not promise to survive
 are skipped on it: wrong and stale directories, partitions on request, and new addresses for all. So is moving
 a learner, which 3.5.30 then lists as a voter (https://github.com/etcd-io/etcd/issues/21694).
+
+`--seed 42` replays one seed, and with `--etcd` on the real etcd, which shows that the checks are fair. A
+failure prints its seed, its directory, and how to repeat it. A seed fixes the actions but not the timing, so
+a race may need several runs.
 """
 
 import argparse

@@ -6,6 +6,8 @@
 
 They need Docker, Helm, kubectl and the cluster of the chart's tests, and `pip install build twine`.
 A rehearsal also needs `pip install pypiserver` and `apt-get install docker-registry`.
+
+The tag must name the version of pyproject.toml, miniraft/common/version.py and chart/Chart.yaml.
 """
 
 import argparse

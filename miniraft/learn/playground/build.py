@@ -2,6 +2,10 @@
 
 The directory has the web UI of `view/`, with some files replaced by those in `page/`, Python for browsers
 (Pyodide), an archive of the code, and a snapshot of Python's memory with the code loaded.
+
+--pyodide names another build of Pyodide: the directory that has its pyodide.mjs, which is copied, or the URL
+of such a directory on a web server that allows other origins. wasmsh's package is then not needed, but the
+playground takes longer to start, because it has no snapshot of Python's memory.
 """
 
 from __future__ import annotations
