@@ -14,7 +14,8 @@ between members.
 The estimate also counts the values that `ignore_value` copies. A sort by value with a limit of 500 or more
 counts the whole range.
 
-It counts both branches of a transaction, and for a range sorted by anything but the key, the largest values.
+The estimate counts both branches of a transaction, and for a range sorted by anything but the key, the
+largest values.
 """
 
 from __future__ import annotations

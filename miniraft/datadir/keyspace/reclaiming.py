@@ -15,9 +15,9 @@ A place is the key of a revision in the table `key`. Gaps are the unused space w
 A file that was just opened begins at the second stage. None of this state is stored: after a crash, the
 keyspace drops again what is left of an unfinished compaction.
 
-A compaction so grows the file by at most 1 MiB or 1.5%, whichever is more. Under heavy writes it works
-faster, and may take more. While a backup reads the file, no space in it becomes free, so a compaction defers
-that part of its work; `compaction --physical` and `defrag` do not wait.
+In this way, a compaction grows the file by at most 1 MiB or 1.5%, whichever is more. Under heavy writes it
+works faster, and may take more. While a backup reads the file, no space in it becomes free, so a compaction
+defers that part of its work; `compaction --physical` and `defrag` do not wait.
 
 Every commit needs a few free pages, so even an almost empty file grows to about 100 KiB. A smaller quota is
 exceeded again after a few writes.

@@ -13,8 +13,8 @@ together do not wait, because each of them takes part in the first election.
 A learner need not catch up in this way. It is promoted only after the log has recorded its directory, so
 every member that counts its vote can refuse another directory.
 
-Neither does the only new voter among two or four, as a rule, because each majority then has another member
-with every write.
+As a rule, the only new voter among two or four need not catch up either, because each majority then has
+another member with every write.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ knew of the commit, the others would still need a majority of the old voters. On
 majority of the new voters has a member that knows of the commit, also after a crash, and its vote requests
 tell the others.
 
-Until then, both old voters may be needed when two become three. And if a removal has timed out and one of the
-voters that it would leave is then lost, the cluster may have no majority, as it would after the removal. Each
-change by self-healing has such a moment too; it lasts for one message and one sync.
+During the wait, both old voters may be needed when two become three. And if a removal has timed out and one
+of the voters that it would leave is then lost, the cluster may have no majority, as it would after the
+removal. Each change by self-healing has such a moment too; it lasts for one message and one sync.
 """
 
 from __future__ import annotations

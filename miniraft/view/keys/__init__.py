@@ -13,5 +13,5 @@ With a larger database, or if the view's user may not run `endpoint status`, "Ke
 tree, the number of keys and what `doctor` needs, until the user asks for more.
 
 Under `miniraft cluster`, the lists of keys and of changes also show the first 60 characters of each value,
-except for Secrets, and unless authentication is on.
+except for Secrets. With authentication on, they show no values.
 """
