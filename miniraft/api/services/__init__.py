@@ -1,1 +1,14 @@
-"""The operations of the API: one file for each gRPC service, and the parts that only they use."""
+"""The operations of the API: one file for each gRPC service, and the parts that only they use.
+
+The manual lists the differences from etcd that a client may notice. These are the smaller ones:
+
+- `HashKV` takes a negative revision for the current one; etcd hashes nothing.
+- A watch that starts at an old revision gets the past events in responses of about 1 MiB. etcd puts up to
+  1,000 revisions in a response, whatever their size.
+- A watch whose revision has been compacted ends with the response that says so. A request to cancel it
+  afterwards gets no answer; etcd confirms it.
+- A member refuses to update a peer URL to a malformed one. etcd 3.5 leaves that check to its client, and
+  panics on such a URL. So `Client`, `AsyncClient` and etcdctl-py never send one.
+- A range whose key is above its end is denied if one of the user's permissions lies between the two. etcd
+  allows some of these, depending on the order of the permissions.
+"""
