@@ -1,4 +1,4 @@
-"""Works while it is the leader of the election `scheduler`. Start several copies, and stop the one that leads.
+"""Works while it leads the election `scheduler`. Start several copies, and stop the one that leads.
 
     python leader_election.py NAME
 
