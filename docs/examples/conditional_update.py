@@ -9,6 +9,7 @@ import sys
 
 from miniraft.client import Client, key, put
 
+
 def set_state(client: Client, name: str, state: str) -> None:
     """Changes an existing key, also during a failover."""
     while (host := client.get(name)) and host.text != state:

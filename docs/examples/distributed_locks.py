@@ -9,6 +9,7 @@ import sys
 
 from miniraft.client import Client, put
 
+
 def sell(client: Client, item: str) -> bool:
     """Sells one item; returns False if it is sold out."""
     with client.lock(f"locks/{item}") as lock:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from miniraft.client import Client, prefix
 
+
 def follow_configuration(client: Client, apply: Callable[[dict[str, str]], None]) -> None:
     """Calls `apply` with all settings, immediately and after each change."""
     with client.mirror(prefix("config/")) as config:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from miniraft.client import Client, Leadership, LeaseExpiredError, OutcomeUnknownError, UnavailableError
 
+
 def lead(client: Client, name: str, work: Callable[[Leadership], None], ttl: int = 10) -> None:
     """Calls `work` in a loop while this program leads, and campaigns while it does not."""
     while True:

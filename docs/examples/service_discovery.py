@@ -15,6 +15,7 @@ import time
 
 from miniraft.client import Client, LeaseExpiredError, UnavailableError
 
+
 def register(client: Client, service: str, address: str, ttl: int = 10) -> None:
     """Keeps a service registered until `ttl` seconds after this program has ended."""
     while True:

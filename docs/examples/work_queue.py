@@ -30,6 +30,7 @@ from miniraft.client import (
     put,
 )
 
+
 def work(client: Client, handle: Callable[[KeyValue], None], ttl: int = 10) -> None:
     """Processes the jobs in `queue/jobs/`, oldest first, and waits for more."""
     while True:
@@ -43,6 +44,7 @@ def work(client: Client, handle: Callable[[KeyValue], None], ttl: int = 10) -> N
                     queue.wait_for(seen + 1)
         except (LeaseExpiredError, UnavailableError):
             time.sleep(1)
+
 
 def do(client: Client, job: KeyValue, handle: Callable[[KeyValue], None], lease: Lease) -> None:
     """Processes a job that no other worker has claimed, and deletes it."""

@@ -13,7 +13,12 @@ from tests.support.requirements import require_package
 
 ROOT = Path(__file__).parents[2]
 BESIDE_CODE = ("certs", "benchmarks", "tests")
-OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", *(f"{name}/README.md" for name in BESIDE_CODE)]
+OUTSIDE_DOCS = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    *(f"{name}/README.md" for name in BESIDE_CODE),
+]
 
 
 @pytest.mark.programs
