@@ -136,7 +136,10 @@ def test_three_members_by_hand_as_reached_from_the_readme(clone, tmp_path):
 
 def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
     page = tmp_path / "guide.md"
-    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / "docs" / "learning" / "guide.md").read_text()))
+    guide = (ROOT / "docs" / "learning" / "guide.md").read_text()
+    # The section begins by ending the watch of an earlier one, which does not run here.
+    guide = guide.replace("<!-- `put greeting` after Ctrl-C -->", "")
+    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", guide))
     run_page(clone, page, "Backup and restore")
 
 
@@ -228,7 +231,7 @@ def check_flags(command):
         for part in command.split(" && "):
             check_flags(part)
         return
-    evaluated = re.match(r'eval "\$\((.*?)\)"', command)
+    evaluated = re.match(r'(?:eval "|[A-Z_]+=)\$\((.*?)\)', command)
     without_variable = re.sub(r"^[A-Z_]+=\S* ", "", evaluated[1] if evaluated else command)
     program, *words = shlex.split(without_variable, comments=True)
     if program == "kubectl" and "--" in words:
@@ -238,7 +241,8 @@ def check_flags(command):
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
     if program == "miniraft":
-        named = named[:1] if words and words[0] in COMMANDS else ["--name=any"]
+        depth = 2 if named[:1] == ["gateway"] else 1  # its flags belong to `gateway start`
+        named = named[:depth] if words and words[0] in COMMANDS else ["--name=any"]
     asked = [[*named, "--help"]]
     if program.startswith("etcdctl"):
         asked.append(["options"])  # global flags
