@@ -195,9 +195,13 @@ def test_external_etcd(tmp_path, cause):
         solution = learner.drill("solution")
         urls = ",".join(host.client_url for host in hosts)
         # The snapshot is saved while the API server still takes writes.
-        create = "kubectl create configmap late"
+        learner.shell("kubectl create configmap obsolete")
+        late = (
+            "kubectl create configmap late\nkubectl label secret database rotated=yes\n"
+            "kubectl delete configmap obsolete"
+        )
         stop = re.search(r"(?m)^mv \S+/kube-apiserver.yaml .*\n", solution)[0]
-        solution = solution.replace(stop, "").replace("save etcd.db\n", f"save etcd.db\n{create}\n{stop}")
+        solution = solution.replace(stop, "").replace("save etcd.db\n", f"save etcd.db\n{late}\n{stop}")
         # Only the first host, and the old certificates
         learner.shell(
             re.sub(r"(?m)^(cp etcd1/etc|until ).*", "", solution).replace(
@@ -210,8 +214,12 @@ def test_external_etcd(tmp_path, cause):
         if cause == "own-authority":
             learner.told("the API server cannot use them")
             learner.shell("\n".join(re.findall(r"(?m)^cp etcd1/etc.*", solution)))
-        learner.told("lack 1 of the objects that cp1 had: /registry/configmaps/default/late.")
-        learner.shell(create)
+        learner.told(
+            "lack 1 of the objects that cp1 had: /registry/configmaps/default/late.",
+            "lack the last change of 1 of the objects: /registry/secrets/default/database.",
+            "still have 1 of the objects that were deleted on cp1: /registry/configmaps/default/obsolete.",
+        )
+        learner.shell(late)
         learner.solved()
         assert "Opaque" in learner.shell(solution.splitlines()[-1])
         eventually_shows(learner, "kubectl get pods -n kube-system", r"(?s)\ANAME(?!.*etcd-cp1)")

@@ -191,6 +191,8 @@ def test_maintenance(tmp_path):
         voter.manifest.unlink()
         learner.solved()
 
+        learner.etcdctl("del /registry/secrets --prefix", until_done=True)
+        learner.told("lacks 2 of the cluster's keys")
         learner.etcdctl(f"member remove {learner.member_id(lost)}", until_done=True)
         learner.told("A member was removed")
 
@@ -212,7 +214,9 @@ def test_replace_member(tmp_path):
         learner.shell(tell_the_cluster)
         learner.told("etcd does not run on cp4")
         shutil.copy(cp4.root / "root/etcd.yaml", cp4.manifest)
-        assert re.search("would form a new cluster|a cluster of its own", learner.drill("check", code=1))
+        verdict = learner.drill("check", code=1).partition("Not solved.")[2]
+        assert verdict.startswith("\ncp4 was started as a cluster of its own. Stop it,")
+        assert len(verdict.split()) < 40
         wipe()
         learner.shell(start_the_member)
         learner.told("cp4 is a learner", "Promote")
@@ -227,7 +231,7 @@ def test_replace_member(tmp_path):
 
 def test_lost_majority(tmp_path):
     with started("lost-majority", tmp_path) as learner:
-        learner.told("of 3 voting members it needs 2, but has only 1 running")
+        learner.told("of 3 voting members it needs 2, but has only 1 running", "The hints lead to")
         learner.etcdctl("snapshot save now.db")
         learner.drill("restart", "cp1")  # from now on it serves no client
         learner.told("no majority")

@@ -13,16 +13,16 @@ from miniraft.learn.lab.drills.judge import Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
 from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER
-from miniraft.learn.lab.drills.stored import records_in
+from miniraft.learn.lab.drills.stored import losses, records_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from miniraft.learn.lab.drills.stored import Records
 
 TEMPLATE = "root/etcd.yaml"
 _SECRETS = "namespaces/default/secrets"
-# What Kubernetes creates and deletes by itself, so that the learner cannot lose it
+# What Kubernetes creates, updates and deletes by itself, so that the learner cannot lose it
 _AUTOMATIC = re.compile(
-    rb"/registry/((events|leases|masterleases|peerserverleases)/|pods/kube-system/.*-cp1$"
+    rb"/registry/((events|leases|masterleases|peerserverleases|minions)/|pods/kube-system/.*-cp1$"
     rb"|configmaps/.*/kube-root-ca\.crt$|serviceaccounts/(kube-system/|.*/default$))"
 )
 _MAX_NAMED_KEYS = 5
@@ -180,15 +180,25 @@ class ExternalEtcd(Drill):
         if not (left_behind := records_in(self.cp1.data)):
             return f"{achieved} cp1's data directory cannot be read, so the objects were not compared."
         self._expect_moved(left_behind)
-        return f"{achieved} They have every object that cp1 had."
+        return f"{achieved} They have every object that cp1 had, with its last change."
 
-    def _expect_moved(self, keys: Iterable[bytes]) -> None:
-        """Raises Unsolved if the hosts lack an object among cp1's `keys`."""
-        moved = {pair.key for pair in self.judge.client(self.nodes[1]).get_range(prefix("/registry/"))}
-        objects = {key for key in keys if key.startswith(b"/registry/") and not _AUTOMATIC.match(key)}
-        if lost := sorted(objects - moved):
-            names = b", ".join(lost[:_MAX_NAMED_KEYS]).decode(errors="replace")
+    def _expect_moved(self, left_behind: Records) -> None:
+        """Raises Unsolved if the hosts lack an object, a change or a deletion that cp1 had."""
+        moved = self.judge.client(self.nodes[1]).get_range(prefix("/registry/"))
+        lost = losses(left_behind, {pair.key: (pair.value, pair.mod_revision) for pair in moved})
+        findings = []
+        for keys, words in (
+            (lost.missing, "The hosts lack {} of the objects that cp1 had: {}."),
+            (lost.outdated, "The hosts lack the last change of {} of the objects: {}."),
+            (lost.revived, "The hosts still have {} of the objects that were deleted on cp1: {}."),
+        ):
+            if objects := [
+                key for key in keys if key.startswith(b"/registry/") and not _AUTOMATIC.match(key)
+            ]:
+                names = b", ".join(objects[:_MAX_NAMED_KEYS]).decode(errors="replace")
+                findings.append(words.format(len(objects), names))
+        if findings:
             raise Unsolved(
-                f"The hosts lack {len(lost)} of the objects that cp1 had: {names}. A snapshot has nothing "
-                f"that was created after it. Create what is missing again, or repeat the move. {_RESTORE}"
+                f"{' '.join(findings)} A snapshot has nothing that happened after it. Make these changes "
+                f"again, or repeat the move. {_RESTORE}"
             )

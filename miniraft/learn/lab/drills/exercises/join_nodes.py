@@ -87,6 +87,7 @@ class JoinNodes(Drill):
 
     def inject_fault(self) -> None:
         self.progress("preparing cp2 and cp3")
+        self.put_keys(["/registry/drill/witness"])
         cp3 = self.nodes[2]
         if self.site.cause == "old-member":
             self.judge.wait_for(lambda: add_learner(self, f"https://{HOST}:{cp3.metrics_port}"))
@@ -143,6 +144,7 @@ class JoinNodes(Drill):
 
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
+        self.judge.expect_keys(self.cp1)
         members = {url: member for member in self.judge.members(self.cp1) for url in member.peerURLs}
         voters = sum(not member.isLearner for member in members.values())
         for node in self.nodes:

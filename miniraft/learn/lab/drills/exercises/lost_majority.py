@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
-from miniraft.learn.lab.drills.judge import Unsolved
+from miniraft.learn.lab.drills.judge import NoMajority, Unsolved
 
 OLD_SNAPSHOT = "cp1/opt/backup/last-week.db"
 
@@ -56,7 +56,13 @@ class LostMajority(Drill):
             """
 
     def check(self) -> str:
-        self.judge.expect_serving([self.cp1])
+        try:
+            self.judge.expect_serving([self.cp1])
+        except NoMajority as error:
+            raise Unsolved(
+                f"{error} cp2 and cp3 will not come back, so cp1 has to forget them. The hints lead to two "
+                "ways to do that."
+            ) from None
         self.judge.expect_keys(
             self.cp1,
             "Only cp1's own data directory has what is newer than the backup. Go back to that directory; "

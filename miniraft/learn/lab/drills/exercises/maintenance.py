@@ -91,6 +91,8 @@ class Maintenance(Drill):
                 "A member was removed from the cluster, which is more than stopping it: it cannot come back "
                 f"with its data. To try once more, {self.judge.begin_again}"
             )
+        voter = next(node for node in running if node.name != self.site.facts["learner"])
+        self.judge.expect_keys(voter)
         if len(running) > len(self.nodes) - 2:
             raise Unsolved(
                 f"etcd still runs on {', '.join(node.name for node in running)}; stop one of them that the "

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
 
 TEMPLATE = "cp4/root/etcd.yaml"
+# In the last words of a member that has met the running cluster. They go on to cover many other causes.
+_OWN_CLUSTER = re.compile("would form a new cluster|has formed a cluster of its own")
 
 
 class ReplaceMember(Drill):
@@ -88,13 +92,18 @@ class ReplaceMember(Drill):
                 "The cluster does not list cp4. A new member has to be added before it is started: "
                 f"`etcdctl member add cp4 --learner --peer-urls={cp4.peer_url}`"
             )
-        self.judge.expect_serving([cp4])
+        started_too_early = Unsolved(
+            "cp4 was started as a cluster of its own. Stop it, delete its data directory, and start it with "
+            f"--initial-cluster={initial_cluster([cp1, cp2, cp4])} and --initial-cluster-state=existing."
+        )
+        try:
+            self.judge.expect_serving([cp4])
+        except Unsolved as error:
+            if _OWN_CLUSTER.search(str(error)):
+                raise started_too_early from None
+            raise
         if self.judge.client(cp4).maintenance.status().member_id != members[cp4.peer_url].ID:
-            raise Unsolved(
-                "cp4 has bootstrapped a cluster of its own. Stop it, delete its data directory, and start it "
-                f"with --initial-cluster={initial_cluster([cp1, cp2, cp4])} and "
-                "--initial-cluster-state=existing."
-            )
+            raise started_too_early
         if members[cp4.peer_url].isLearner:
             raise Unsolved("cp4 is a learner, so only two members vote and neither may fail. Promote it.")
         self.judge.expect_keys(cp4)

@@ -38,6 +38,7 @@ class Scheduling(Drill):
 
     def inject_fault(self) -> None:
         self.progress("creating a Deployment")
+        self.put_keys(["/registry/drill/witness"])
         self.kubernetes.create_deployment("registry.example/web:1", on_control_plane=True)
         self.site.facts.setdefault("replicas", 1)
         self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
@@ -85,6 +86,7 @@ class Scheduling(Drill):
 
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
+        self.judge.expect_keys(self.cp1)
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         program = FAULTS[self.site.cause][0]
         self.kubernetes.expect_ready([self.cp1], [SCHEDULER if program != SCHEDULER else CONTROLLER_MANAGER])
