@@ -271,13 +271,22 @@ def test_the_only_survivor_is_never_to_be_removed(survivor, leader):
 
 
 @pytest.mark.parametrize(("indexes", "chosen"), [((60, 50), "n1"), ((50, 60), "n2")])
-def test_of_two_survivors_the_one_with_the_longer_log_is_forced(indexes, chosen):
-    survivors = [member(n, now=HEALING, leader=0, raftIndex=index) for n, index in enumerate(indexes, 1)]
-    facts = cluster(*survivors, count=5, lost="n3,n4,n5", container=Deployment.COMPOSE)
+def test_of_two_survivors_of_etcd_the_one_that_has_committed_more_is_forced(indexes, chosen):
+    survivors = [member(n, leader=0, raftIndex=index) for n, index in enumerate(indexes, 1)]
+    facts = cluster(*survivors, count=5, lost="n3,n4,n5")
     del facts.answering[2:]
-    assert re.findall(r"(n\d) sh -c 'touch data/force-new-cluster", judge(facts).findings[-1].advice) == [
-        chosen
-    ]
+    assert re.search(f"from {chosen}, .* once with --force-new-cluster", judge(facts).findings[-1].advice)
+
+
+@pytest.mark.parametrize("indexes", [(60, 50), (50, 50)])
+@pytest.mark.parametrize("container", [None, Deployment.COMPOSE, Deployment.STATEFULSET])
+def test_two_survivors_of_miniraft_are_not_compared_by_their_commit_index(container, indexes):
+    survivors = [member(n, now=HEALING, leader=0, raftIndex=index) for n, index in enumerate(indexes, 1)]
+    facts = cluster(*survivors, count=5, lost="n3,n4,n5", container=container)
+    del facts.answering[2:]
+    advice = judge(facts).findings[-1].advice
+    assert advice.startswith("n1 and n2 have survived, and only their files show")
+    assert "force-new-cluster" not in advice
 
 
 def test_forcing_has_numbered_steps_that_name_the_lost_members():

@@ -142,7 +142,7 @@ def _replacement_by_hand(facts: Facts, member: pb.Member) -> tuple[str, tuple[Co
 
 
 def forcing(facts: Facts) -> str:
-    """Returns the steps that make a new cluster from the surviving voter with the longest log."""
+    """Returns the steps that make a new cluster from a surviving voter, if it is clear from which."""
     facts.loss.check(["--force-new-cluster"])
     survivor_ids = [voter.ID for voter in facts.voters if voter.ID not in facts.loss.member_ids]
     if unknown := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
@@ -154,6 +154,13 @@ def forcing(facts: Facts) -> str:
     survivors = [member for member in facts.answering if member.id in survivor_ids]
     if not survivors:
         return "No voter is left, so " + numbered(procedures.rescue_or_restore()) + "."
+    # A status has only the commit index. A forced etcd discards the entries after it, but miniraft keeps
+    # them, and they may be acknowledged writes: a follower may learn of a commit only after the client does.
+    if len(survivors) > 1 and any(member.is_miniraft for member in survivors):
+        return (
+            f"{listed([member.name for member in survivors])} have survived, and only their files show which"
+            f" has the latest writes. To choose one and go on with its data, follow {quorum_recipe(facts)}."
+        )
     furthest = max(survivors, key=lambda member: member.status.raftIndex)
     others = [member for member in facts.members if furthest.id != member.ID]
     commands, joins = Commands(facts.deployment), None
