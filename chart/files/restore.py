@@ -96,7 +96,9 @@ class Bucket(Directory):
         except Exception as error:  # boto3's errors have no common class
             if isinstance(error, OSError) and error.errno:  # of the local disk, which `main` explains
                 raise
-            cause = "the server keeps redirecting" if isinstance(error, RecursionError) else error
+            # botocore follows redirects until the stack is full, and its HTTP client may wrap that error.
+            is_endless = isinstance(error, RecursionError) or isinstance(error.__context__, RecursionError)
+            cause = "the server keeps redirecting" if is_endless else error
             sys.exit(
                 f"Could not {action}: {cause}\nCheck restore.s3.url. restore.s3.secret needs "
                 "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for a server other than Amazon's, "

@@ -195,10 +195,15 @@ class Bucket(Target):
         except Exception as error:  # noqa: BLE001 (boto3's errors have no common class)
             cause = " ".join(str(error).split())
             cause = re.sub("(Invalid header value).*", r"\1", cause)  # the value has credentials
-            if isinstance(error, RecursionError):  # botocore follows redirects without a limit
+            if _is_endless_redirect(error):
                 cause = "the server keeps redirecting the request"
             message = f"could not {action} {self.locate('')}: {cause}"
             raise CommandError(message, notes=_s3_advice(error)) from None
+
+
+def _is_endless_redirect(error: Exception) -> bool:
+    """Whether botocore has followed redirects until the stack was full, an error that it may wrap."""
+    return isinstance(error, RecursionError) or isinstance(error.__context__, RecursionError)
 
 
 def _s3_advice(error: Exception) -> tuple[str, ...]:
@@ -217,6 +222,8 @@ def _evidence(error: Exception) -> str:
     """Returns the server's error, or else the class of boto3's, whose text has names that the user chose."""
     from botocore.exceptions import ClientError
 
+    if _is_endless_redirect(error):
+        return "RecursionError"
     for candidate in (error, error.__context__):  # a failed upload wraps the server's error
         if isinstance(candidate, ClientError):
             answer = candidate.response.get("Error", {})
