@@ -34,7 +34,7 @@ def test_the_lifecycle_of_a_key_in_every_format(servers, output):
         ("del", "life", "--prev-kv"),
         ("del", "--prefix", "life"),
     ):
-        servers.compare(*words, "-w", output)
+        servers.compare("-w", output, *words)
 
 
 @pytest.mark.parametrize("output", FORMATS)

@@ -1,5 +1,6 @@
 """miniraft with a planted bug: `python -m tests.lifecycle.planted BUG FLAGS`."""
 
+import asyncio
 import os
 import runpy
 import signal
@@ -8,9 +9,15 @@ from pathlib import Path
 
 
 def _serve_before_catching_up():
-    """What a member has applied is compared with its own commit index, however old that is."""
-    from miniraft.member.member import Member
+    """What a member has applied is compared with its own commit index, however old that is.
 
+    Nor does it wait for the comparison of its data, during which it would catch up all the same.
+    """
+    from miniraft.member.member import Member
+    from miniraft.server.start.comparisons import Comparisons
+
+    assert callable(Comparisons.wait_before_serving)
+    Comparisons.wait_before_serving = lambda _: asyncio.sleep(0, result=True)
     assert isinstance(Member.is_caught_up, property)
     Member.is_caught_up = property(
         lambda member: member.raft.applied >= min(member.raft.committed, member.raft.durable)

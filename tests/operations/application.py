@@ -16,6 +16,7 @@ _HELD_LOCKS = 3
 _JOB_THREADS = 8
 _JOBS_PER_THREAD = 16
 _BURST_JOBS = 500
+_HOLDER_TTL = 86_400  # of the key that the waiter waits for: without a lease, it would not be in the queue
 QUIET_KEY = f"{HOME}quiet"
 
 
@@ -47,7 +48,7 @@ class Application:
         self._watch = self.reader.watch(self._key).__enter__()
         self._mirror = self.reader.mirror(prefix(f"{HOME}written/")).__enter__()
         self.quiet = self.reader.mirror(QUIET_KEY).__enter__()
-        self.client.idempotent().put(f"{HOME}taken/{self.name}/0", "")
+        self.client.idempotent().put(f"{HOME}taken/{self.name}/0", "", ttl=_HOLDER_TTL)
         self.hold_locks()
         roles = (self._write, self._follow, self._contend, self._campaign, self._observe, self._wait_in_queue)
         roles += (self._do_jobs,) * self._job_threads

@@ -239,12 +239,15 @@ class History:
         self._write(*self.random.choice(changes))
 
     def switch_auth(self):
+        self.catch_up()
+        self.stop_watching()  # miniraft would end a watch from before authentication
         if self._has_auth:
             self._soon("Auth/AuthDisable", pb.AuthDisableRequest())
         else:
             self._soon("Auth/AuthEnable", pb.AuthEnableRequest())
         self._has_auth = not self._has_auth
         self._connect()
+        self._watch()
 
     def _before_restart(self):
         """At a start, etcd may apply what it has refused before, and so contradict its own watcher.
