@@ -19,8 +19,8 @@ all existing certificates stay valid:
     openssl x509 -in ca.crt -signkey ca.key -days 3650 -out ca.new
     openssl verify -CAfile ca.new client.crt && mv ca.new ca.crt
 
-The same goes for peer-ca. All members and clients then need the new files, and the certificates need a
-renewal, because none of them outlasts the old CA.
+The same goes for peer-ca. All members and clients then need the new files, and etcd members need a restart,
+one at a time. The certificates need a renewal too, because none of them outlasts the old CA.
 """
 
 from __future__ import annotations
