@@ -6,6 +6,7 @@ import re
 import socket
 import tracemalloc
 from datetime import UTC, datetime, timedelta
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ import pytest
 import miniraft
 from miniraft.common.loss import without_destructive_advice
 from miniraft.server.peers.handshake import RefusalKind
-from miniraft.tools.doctor.logs.lines import classify
+from miniraft.tools.doctor.logs.lines import _classify, classify
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
 from tests.support.etcdctl import run_ours
 
@@ -425,3 +426,11 @@ def test_evidence_that_is_not_quoted_is_counted(peers, rest):
     ]
     (finding,) = findings([READY, *down])
     assert finding["evidence"][3:] == rest
+
+
+def test_slow_requests_that_differ_only_in_their_keys_are_classified_once():
+    _classify.cache_clear()
+    names = ["".join(letters) for letters in permutations("bcdf")]
+    kinds = {classify(line("apply request took too long", request=f'key:"/web-{name}" ')) for name in names}
+    assert [kind.message for kind in kinds] == [classify(slow(0)[0]).message]
+    assert _classify.cache_info().misses <= 2  # those, and the line without a key

@@ -2,7 +2,8 @@
 
 Lines are searched, not parsed, so that prefixes, JSON inside JSON, and lines cut off by a pager all work.
 miniraft's lines are known by their field `cause`; those of etcd, and of miniraft up to 0.9, by their text.
-Most lines of a large log differ only in their numbers, so the result is cached without those.
+Most lines of a large log differ only in their numbers, so the result is cached without those. Warnings of
+slow requests also differ in their keys. Removing these takes longer, so it is done only for a second cache.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class LineKind(NamedTuple):
 
 def classify(line: str) -> LineKind:
     """Classifies a log line: which program wrote it, and which problem or event it shows."""
-    return _classify(_shape(line))
+    return _classify_shape(_shape(line))
 
 
 def _shape(text: str) -> bytes:
@@ -151,8 +152,13 @@ def _by_cause(cause: str, text: str) -> Message | None:
 
 
 @lru_cache(_CACHED_LINES)
-def _classify(shape: bytes) -> LineKind:
-    text = REMEDY.sub("", _CLIENT_TEXT.sub("", COLOUR.sub("", shape.decode())))
+def _classify_shape(shape: bytes) -> LineKind:
+    return _classify(_CLIENT_TEXT.sub("", COLOUR.sub("", shape.decode())))
+
+
+@lru_cache(_CACHED_LINES)
+def _classify(without_keys: str) -> LineKind:
+    text = REMEDY.sub("", without_keys)
     is_miniraft = bool(_MINIRAFTS.search(text))
     cause = _CAUSE.search(text) if is_miniraft else None
     is_members = bool(cause or _MEMBERS_LINE.search(text))
