@@ -16,11 +16,12 @@ import lmdb
 import pytest
 
 from miniraft.datadir.keyspace import lmdb_commit, lmdb_file, lmdb_store, rewriting
-from miniraft.datadir.keyspace.lmdb_file import SMALLEST_MAP_BYTES, verify_store
+from miniraft.datadir.keyspace.lmdb_file import SMALLEST_MAP_BYTES, checked_runs, verify_store, with_checksum
 from miniraft.datadir.keyspace.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
 from miniraft.datadir.keyspace.packing import MARKER
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.steps import STEP_BYTES
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.pages import PAGE_BYTES, SCALE
 from tests.support.patience import PATIENCE_SECONDS
@@ -50,6 +51,19 @@ def test_a_load_may_span_several_transactions(tmp_path, monkeypatch):
     with pytest.raises(OSError, match="only 0 of 7 pairs"):  # keys must sort after the existing ones
         store.load(iter(runs[:1]))
     store.close()
+
+
+def test_runs_of_large_values_are_short_and_those_of_small_values_beside_them_are_not(tmp_path):
+    large, small = [bytes(STEP_BYTES // 2)] * 20, [b"v"] * 1000
+    with lmdb.open(str(tmp_path), map_size=1 << 26) as environment, environment.begin(write=True) as writing:
+        table = environment.open_db(None, writing)
+        for number, value in enumerate([*small, *large, *small]):
+            key = number.to_bytes(8, "big")
+            writing.put(key, with_checksum(key, value), db=table)
+        runs = [(len(keys), len(joined)) for keys, _, joined in checked_runs(writing, table, Bucket.KEY, "")]
+    assert sum(count for count, _ in runs) == 2020
+    assert len(runs) < 50
+    assert max(size_bytes for _, size_bytes in runs) < 2 * STEP_BYTES
 
 
 def test_the_file_is_made_for_its_owner_only_and_without_leftovers(tmp_path):
