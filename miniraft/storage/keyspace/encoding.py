@@ -121,6 +121,11 @@ def tombstone_key(main: int, sub: int) -> bytes:
     return _MARKED.pack(main, b"_", sub, b"t")
 
 
+def tombstone_keys(main: int, sub: int, count: int) -> list[bytes]:
+    """Returns the store keys of `count` deletes in one revision, starting at (main, sub)."""
+    return [*map(_MARKED.pack, repeat(main), repeat(b"_"), range(sub, sub + count), repeat(b"t"))]
+
+
 def is_revision(key: bytes) -> bool:
     """Returns whether a store key has the form of a put's or a delete's."""
     return len(key) in (_PLAIN.size, _MARKED.size) and key[8:9] == b"_"

@@ -165,7 +165,7 @@ def _run(
                 pair = pairs.put(key, message.value, message.lease, revision, change_count)
             else:
                 pairs.counters.deletes += 1
-                pair = pairs.index.find(key, revision) and pairs.delete(key, revision, change_count)
+                pair = pairs.index.find(key, revision) and pairs.delete((key,), revision, change_count)[0]
             if pair is not None:
                 seen = revision
                 change_count += 1

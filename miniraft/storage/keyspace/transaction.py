@@ -279,11 +279,7 @@ class Transaction:
         for first in range(0, len(puts), self._thresholds.step_keys):
             batch = puts[first : first + self._thresholds.step_keys]
             pairs = self._pairs.put_all(batch, self.revision, self.change_count)
-            self.change_count += len(batch)
-            if self.change_count > self._thresholds.kept_changes:
-                self.changes = None
-            if self.changes is not None:
-                self.changes += [Change(put[0], pair, False) for put, pair in zip(batch, pairs, strict=True)]
+            self._add_all((put[0] for put in batch), pairs, False)
             if self._pace.ends_step(len(batch)):
                 yield PAUSE
 
@@ -341,9 +337,16 @@ class Transaction:
             self._pairs.counters.transactions += 1
         return DeleteRangeResult(self.seen_revision, self.change_count, ())
 
-    def _delete(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            self._add(key, self._pairs.delete(key, self.revision, self.change_count), True)
+    def _delete(self, keys: Sequence[bytes]) -> None:
+        if keys:
+            self._add_all(keys, self._pairs.delete(keys, self.revision, self.change_count), True)
+
+    def _add_all(self, keys: Iterable[bytes], pairs: Sequence[bytes], is_delete: bool) -> None:
+        self.change_count += len(pairs)
+        if self.change_count > self._thresholds.kept_changes:
+            self.changes = None
+        if self.changes is not None:
+            self.changes += [Change(key, pair, is_delete) for key, pair in zip(keys, pairs, strict=True)]
 
     def _add(self, key: bytes, pair: bytes, is_delete: bool) -> None:
         self.change_count += 1
