@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import subprocess
+import sys
 
 import pytest
 
@@ -176,6 +177,19 @@ def test_export_names_the_quota_that_etcd_needs_if_the_default_is_too_small(data
     monkeypatch.setattr("miniraft.tools.migrate.etcdutl.commands._ETCDS_QUOTA_BYTES", size_bytes)
     _, _, err = run("snapshot", "export", data_dir, tmp_path / "second.db")
     assert f"100% of its default quota. Start etcd with --quota-backend-bytes={2 * size_bytes} " in err
+
+
+def test_status_imports_neither_the_member_nor_the_client(tmp_path):
+    """Scripts check each backup with it, and imports are most of its run time."""
+    script = (
+        "import io, sys; from miniraft.cli.console import Console;"
+        "from miniraft.tools.migrate.etcdutl.commands import run;"
+        "assert not run(sys.argv[1:], Console(*(io.BytesIO() for _ in '012'), {})); print(*sys.modules)"
+    )
+    command = [sys.executable, "-c", script, "snapshot", "status", exported_snapshot(tmp_path)]
+    loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+    assert "miniraft.etcd_files.snapshot.status" in loaded
+    assert {"asyncio", "miniraft.client", "miniraft.member.member", "miniraft.server"}.isdisjoint(loaded)
 
 
 def test_status_checks_the_hash(tmp_path):
