@@ -10,11 +10,10 @@ import argparse
 import signal
 import sys
 import tempfile
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from benchmarks.clusters import Cluster, make_certificate
+from benchmarks.clusters import make_certificate
 from benchmarks.comparison import COSTS, Comparison
 from benchmarks.environment import (
     about,
@@ -23,7 +22,6 @@ from benchmarks.environment import (
     missing,
     print_progress,
     systems,
-    unpack,
 )
 from benchmarks.loads import all_loads
 from benchmarks.plot import plot
@@ -81,17 +79,7 @@ def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]
     interrupt_on_signals()
     with tempfile.TemporaryDirectory(prefix="benchmark-programs-") as directory:
         certificate = make_certificate(Path(directory))
-        make = systems(etcd, certificate, shared_ports=options.shared_ports)
-        if options.against is not None:
-            try:
-                name, command = unpack(options.against, Path(directory) / "earlier")
-            except ValueError as error:
-                raise SystemExit(f"--against: {error}") from error
-            # First, so that today's code is measured right next to each of the others.
-            make = {
-                name: partial(Cluster, name, command, certificate, shared_ports=options.shared_ports),
-                **make,
-            }
+        make = systems(etcd, certificate, shared_ports=options.shared_ports, against=options.against)
         comparison = Comparison(make, options.seconds)
         ports = "; gRPC and JSON on shared ports" if options.shared_ports else ""
         extent = f"{options.rounds} × {options.seconds:g} s for each load{ports}"

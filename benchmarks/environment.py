@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -18,7 +19,7 @@ from benchmarks.clusters import REPOSITORY, Cluster
 from benchmarks.results import ETCD, MINIRAFT
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
 TOOLS = {"h2load": "nghttp2-client", "wrk": "wrk"}  # by program: its Debian package
 RELEASES = "github.com/etcd-io/etcd/releases"
@@ -57,15 +58,36 @@ def systems(
     shared_ports: bool = False,
     flags: Sequence[str] = (),
     size: int = 3,
+    against: str | None = None,
 ) -> dict[str, Callable[[], Cluster]]:
-    """Returns a function for each system that creates a cluster. Both use the same flags."""
+    """Returns a function for each system that creates a cluster. All use the same flags.
+
+    The commit `against` is a further system. It is unpacked beside the certificate, and comes first, so that
+    today's code is measured right next to each of the others.
+    """
     commands = {MINIRAFT: [sys.executable, "-m", "miniraft"]} | ({ETCD: [str(etcd)]} if etcd else {})
+    if against is not None:
+        try:
+            name, command = unpack(against, certificate.parent / "earlier")
+        except ValueError as error:
+            raise SystemExit(f"--against: {error}") from error
+        commands = {name: command, **commands}
     return {
         system: partial(
             Cluster, system, command, certificate, shared_ports=shared_ports, flags=flags, size=size
         )
         for system, command in commands.items()
     }
+
+
+@contextmanager
+def started(make: Mapping[str, Callable[[], Cluster]]) -> Iterator[list[Cluster]]:
+    """Starts a cluster of each system, and deletes them afterwards."""
+    with ExitStack() as stack:
+        clusters = [stack.enter_context(create()) for create in make.values()]
+        for cluster in clusters:
+            cluster.start()
+        yield clusters
 
 
 def unpack(commit: str, directory: Path) -> tuple[str, list[str]]:

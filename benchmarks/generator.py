@@ -1,8 +1,9 @@
 """A load generator for calls that differ from each other and for streams, which h2load does not support.
 
-    python -m benchmarks.generator WORKLOAD PORT CONNECTIONS STREAMS SECONDS WARM_UP_SECONDS
+    python -m benchmarks.generator WORKLOAD PORT CONNECTIONS STREAMS SECONDS WARM_UP_SECONDS [NAME=VALUE ...]
 
-Prints `begin` and `end` when the measurement starts and ends, and then an `Outcome` as JSON.
+Prints `begin` and `end` when the measurement starts and ends, and then an `Outcome` as JSON. The
+workload `watches` sends each NAME=VALUE as metadata.
 """
 
 from __future__ import annotations
@@ -51,8 +52,11 @@ now = time.perf_counter
 class Generator(ABC):
     """One workload on several connections. Records successes, errors and latencies."""
 
-    def __init__(self, port: int, connections: int, streams: int) -> None:
+    def __init__(
+        self, port: int, connections: int, streams: int, metadata: Mapping[str, str] | None = None
+    ) -> None:
         self.port = port
+        self.metadata = metadata
         self.streams = streams  # on each connection
         self.connections = [Connection(port, self) for _ in range(connections)]
         self.succeeded = 0
@@ -231,13 +235,13 @@ class Watches(Generator):
         self._watchers = len(self.connections) * self.streams
         self._created = 0
         watch = framed(WatchRequest(create_request=WatchCreateRequest(key=KEY)).SerializeToString())
-        block = header_block(self.port, "/etcdserverpb.Watch/Watch")
+        block = header_block(self.port, "/etcdserverpb.Watch/Watch", self.metadata)
         for connection in self.connections:
             for _ in range(self.streams):
                 connection.call(block, watch, now(), more=True)
         self._writer = Connection(self.port, self)
         self.connections.append(self._writer)
-        self._put_block = header_block(self.port, "/etcdserverpb.KV/Put")
+        self._put_block = header_block(self.port, "/etcdserverpb.KV/Put", self.metadata)
         self._put = framed(PutRequest(key=KEY, value=VALUE).SerializeToString())
         self._putting = False
         self._put_at: list[float] = []  # the start time of each put
@@ -362,9 +366,10 @@ WORKLOADS: dict[str, type[Generator]] = {
 
 def main(workloads: Mapping[str, type[Generator]], arguments: list[str]) -> None:
     """Runs the workload that the arguments name (see the module docstring), and prints its outcome."""
-    workload, port, connections, streams, seconds, warm_up_seconds = arguments
+    workload, port, connections, streams, seconds, warm_up_seconds, *fields = arguments
+    metadata = dict(field.split("=", 1) for field in fields)
     gc.disable()  # there are no reference cycles, and the run is short
-    generator = workloads[workload](int(port), int(connections), int(streams))
+    generator = workloads[workload](int(port), int(connections), int(streams), metadata)
     print(json.dumps(generator.measure(float(seconds), float(warm_up_seconds))._asdict()))
 
 

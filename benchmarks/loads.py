@@ -188,6 +188,7 @@ class Generated(Load):
             self.workload,
             str(ports.grpc),
             *map(str, sizes),
+            *(f"{name}={value}" for name, value in self.metadata.items()),
         ]
 
     def outcome(self, run: Run) -> Outcome:
@@ -389,6 +390,13 @@ def all_loads() -> list[Load]:
         *_other_shapes(),
         *_locks(),
         Generated(name="events to 1,000 watchers", connections=100, streams=10, workload="watches"),
+        Generated(
+            name="events to 1,000 watchers as a user",
+            connections=100,
+            streams=10,
+            workload="watches",
+            needs=settings.a_user,
+        ),
         Bursts(name="2,000 puts to 500 watches"),
         Generated(name="lease keep-alives, one stream", workload="keep-alives on one stream"),
         Generated(name="lease keep-alives, 100×10", connections=100, streams=10, workload="keep-alives"),

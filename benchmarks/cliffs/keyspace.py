@@ -27,6 +27,7 @@ class Folder(NamedTuple):
 
     keys: int
     value_bytes: int
+    may_have_lease: bool = True
 
     @property
     def prefix(self) -> bytes:
@@ -41,7 +42,8 @@ class Folder(NamedTuple):
     @property
     def lease(self) -> int:
         """The lease of its keys, or 0."""
-        return self.keys * 10_000 + self.value_bytes if self.keys <= _MAX_LEASED_KEYS else 0
+        has_lease = self.may_have_lease and self.keys <= _MAX_LEASED_KEYS
+        return self.keys * 10_000 + self.value_bytes if has_lease else 0
 
     def key(self, number: int) -> bytes:
         """Returns one of its keys."""
@@ -77,16 +79,16 @@ def leases(folders: Sequence[Folder]) -> list[LeaseGrantRequest]:
     return [LeaseGrantRequest(ID=number, TTL=_LEASE_SECONDS) for number in numbers]
 
 
-def creations(folders: Sequence[Folder]) -> Iterator[TxnRequest]:
+def creations(folders: Sequence[Folder], seed: int) -> Iterator[TxnRequest]:
     """Yields the transactions that create the keys, in another order than that of their names."""
-    chance = random.Random(0)
+    chance = random.Random(2 * seed)
     for folder in folders:
         yield from _puts(chance, folder, chance.sample(range(folder.keys), folder.keys))
 
 
-def changes(folders: Sequence[Folder]) -> Iterator[TxnRequest]:
+def changes(folders: Sequence[Folder], seed: int) -> Iterator[TxnRequest]:
     """Yields transactions that rewrite a fifth of each folder's keys, deleting some of these first."""
-    chance = random.Random(1)
+    chance = random.Random(2 * seed + 1)
     for folder in folders:
         numbers = chance.sample(range(folder.keys), folder.keys // _CHANGED)
         for part in _parts(folder, numbers[::4]):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from benchmarks.cliffs.shapes import Shape
     from benchmarks.clusters import Cluster
 
-_COMMIT_SECONDS = 0.12  # both systems store their changes up to 100 ms after they have answered
+COMMIT_SECONDS = 0.12  # both systems store their changes up to 100 ms after they have answered
 _IDLE_SECONDS = 1.0
 _FIRST_REQUEST = RangeRequest(key=b"nothing", serializable=True)
 
@@ -40,7 +40,7 @@ class Cost(NamedTuple):
         return self.etcd_us / self.ours_us
 
 
-def fill(cluster: Cluster, folders: Sequence[keyspace.Folder]) -> keyspace.Revisions:
+def fill(cluster: Cluster, folders: Sequence[keyspace.Folder], seed: int = 0) -> keyspace.Revisions:
     """Writes the leases, keys and history of `folders` to a cluster, and returns the revisions reached.
 
     Requests are sent one at a time, so that every system gets the same revisions.
@@ -48,7 +48,7 @@ def fill(cluster: Cluster, folders: Sequence[keyspace.Folder]) -> keyspace.Revis
     with closing(Sender(cluster.ports[cluster.leader()].grpc, 1)) as sender:
         sender.repeat([keyspace.leases(folders)], 0)
         revisions = []
-        for transactions in keyspace.creations(folders), keyspace.changes(folders):
+        for transactions in keyspace.creations(folders, seed), keyspace.changes(folders, seed):
             sender.repeat([list(transactions)], 0)
             revisions.append(TxnResponse.FromString(sender.last_response).header.revision)
     return keyspace.Revisions(*revisions)
@@ -101,7 +101,7 @@ class Search:
                 answered = sender.repeat(shape.requests, seconds)
             except (LoadError, OSError) as error:
                 raise LoadError(f"{system}, seed {shape.seed}, {shape.text}: {error}") from error
-            time.sleep(_COMMIT_SECONDS * shape.writes)
+            time.sleep(COMMIT_SECONDS * shape.writes)
             used = machine.exact_seconds(cluster.process_ids()) - before
             idle = min(self._idle[system] * (time.monotonic() - began), used / 2)
         return (used - idle) * 1e6 / answered

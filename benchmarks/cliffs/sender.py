@@ -42,6 +42,7 @@ class Sender:
         self._calls: dict[Connection, list[tuple[bytes, bytes]]] = {}
         self._busy: set[Connection] = set()
         self._answered = 0
+        self._messages = 0
         self._until = 0.0
 
     def close(self) -> None:
@@ -62,13 +63,27 @@ class Sender:
         for connection in self._calls:
             self._send(connection, 0)
         while self._busy:
-            blocked = [connection for connection in self._calls if not connection.flush()]
-            readable, writable, _ = select.select(list(self._calls), blocked, [], _SILENCE_SECONDS)
-            if not readable and not writable:
-                raise LoadError(f"no response within {_SILENCE_SECONDS:g} s")
-            for connection in readable:
-                connection.receive()
+            self._run_io()
         return self._answered
+
+    def exchange(self, requests: Sequence[Message]) -> None:
+        """Sends small requests at once on one stream, and waits for as many responses. Raises LoadError."""
+        connection = self._connections[0]
+        first, *others = (framed(request.SerializeToString()) for request in requests)
+        stream = connection.call(self._block(type(requests[0])), first, 0.0, more=True)
+        for message in others:
+            connection.send(stream, message)
+        self._messages = 0
+        while self._messages < len(requests):
+            self._run_io()
+
+    def _run_io(self) -> None:
+        blocked = [connection for connection in self._connections if not connection.flush()]
+        readable, writable, _ = select.select(self._connections, blocked, [], _SILENCE_SECONDS)
+        if not readable and not writable:
+            raise LoadError(f"no response within {_SILENCE_SECONDS:g} s")
+        for connection in readable:
+            connection.receive()
 
     def _block(self, request: type[Message]) -> bytes:
         if request not in self._blocks:
@@ -86,6 +101,7 @@ class Sender:
     def on_message(self, connection: Connection, stream: Stream, message: bytes) -> None:  # noqa: ARG002
         """See Workload."""
         self.last_response = message
+        self._messages += 1
 
     def on_end(self, connection: Connection, stream: Stream, status: int) -> None:
         """See Workload."""

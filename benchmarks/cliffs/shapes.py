@@ -34,11 +34,16 @@ class Shape(NamedTuple):
     writes: bool
 
 
+def clients_for(keys: int) -> int:
+    """Returns the number of clients for requests that look at so many keys."""
+    return max(1, min(_MAX_CLIENTS, _KEYS_IN_FLIGHT // max(1, keys)))
+
+
 def generate(seed: int, folders: Sequence[Folder], revisions: Revisions) -> Shape:
     """Generates a shape from a seed: each client's requests, who sends them, and to which member."""
     first = _Drawing(seed, 0, folders, revisions)
     text, requests = first.requests()
-    clients = max(1, min(_MAX_CLIENTS, _KEYS_IN_FLIGHT // max(1, first.keys)))
+    clients = clients_for(first.keys)
     others = [_Drawing(seed, client, folders, revisions).requests()[1] for client in range(1, clients)]
     as_user, through_follower = first.maybe(0.2), first.maybe(0.25)
     text += "; as a user" * as_user + "; through a follower" * through_follower

@@ -6,14 +6,16 @@ from contextlib import closing
 import pytest
 
 from benchmarks.cliffs.__main__ import main
-from benchmarks.cliffs.keyspace import FOLDERS, Revisions
+from benchmarks.cliffs.features import Timing, all_tasks, report
+from benchmarks.cliffs.keyspace import FOLDERS, Folder, Revisions
 from benchmarks.cliffs.search import fill
 from benchmarks.cliffs.sender import Sender
 from benchmarks.cliffs.shapes import generate
+from benchmarks.cliffs.tasks import Target, measure
 from benchmarks.clusters import make_certificate
-from benchmarks.environment import systems
+from benchmarks.environment import started, systems
 from benchmarks.loads import LoadError
-from benchmarks.results import MINIRAFT
+from benchmarks.results import ETCD, MINIRAFT
 from miniraft.pb.rpc_pb2 import RangeRequest
 from tests.support.real_etcd import real_binary
 
@@ -69,3 +71,52 @@ def test_the_worst_shapes_are_printed_in_order(capsys, monkeypatch):
     assert len(ratios) == 2
     assert 0 < ratios[0] <= ratios[1]
     assert "Of 4 shapes" in output
+
+
+def test_the_features_with_the_worst_ratio_or_growth_come_first():
+    timings = [
+        Timing("faster", {MINIRAFT: 1, ETCD: 2}, {MINIRAFT: 10, ETCD: 30}),
+        Timing("slower", {MINIRAFT: 4, ETCD: 2}, {MINIRAFT: 20, ETCD: 5}),
+        Timing("linear", {MINIRAFT: 1}, {MINIRAFT: 10}),
+        Timing("quadratic", {MINIRAFT: 2}, {MINIRAFT: 200}),
+    ]
+    assert [line for line in report(timings).splitlines() if re.match(r"\| \w+ \| \d", line)] == [
+        "| slower | 0.5 | 0.25 | 20 | 5 | 5 |",
+        "| faster | 2 | 3 | 10 | 30 | 10 |",
+        "| quadratic | 2 | 200 | 100 |",
+        "| linear | 1 | 10 | 10 |",
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+def test_every_feature_runs_on_both_systems(tmp_path):
+    folder, tasks = Folder(200, 100, may_have_lease=False), all_tasks()
+    with started(systems(real_binary("etcd"), make_certificate(tmp_path), size=1)) as clusters:
+        targets = [Target(cluster, folder, fill(cluster, [folder])) for cluster in clusters]
+        costs = measure(tasks, targets, 1)
+    assert len(costs) == len(tasks)
+    assert costs["gRPC: list"][0].keys() == {MINIRAFT, ETCD}
+    assert costs["AsyncClient: scan"][0].keys() == {MINIRAFT}
+    assert all(time_ms > 0 for rounds in costs.values() for time_ms in rounds[0].values())
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+def test_the_chosen_known_gaps_are_printed(capsys, monkeypatch):
+    real_binary("etcd")
+    monkeypatch.setattr("benchmarks.cliffs.__main__.interrupt_on_signals", lambda: None)
+    tasks = [
+        "--task",
+        "watches of prefixes",
+        "--task",
+        "small values",
+        "--task",
+        "newest at an old revision, 500",
+    ]
+    assert main(["--known", "--rounds", "1", "--scale", "0.05", *tasks]) == 0
+    assert re.findall(r"^\| (\w+) [^|]*\| [\d.,]+ / [\d.,]+ \|", capsys.readouterr().out, re.MULTILINE) == [
+        "the",
+        "hash",
+        "create",
+    ]
