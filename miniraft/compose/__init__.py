@@ -2,6 +2,6 @@
 
 __main__.py      `miniraft-compose`
 certificates.py  issues the certificates, and keeps the CAs' keys from the members
-size.py          retires n4 and n5, and checks that they are gone; see `server/start/compose.py`
+size.py          retires n4 and n5, and sees a change of the size through; see `server/start/compose.py`
 health.py        `miniraft-health`, the health checks
 """

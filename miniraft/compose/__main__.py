@@ -47,9 +47,10 @@ def certs(clients: tuple[str, ...], renew: bool) -> None:
 @command.command()
 @click.option("--endpoints", envvar="ETCDCTL_ENDPOINTS", required=True, help="The members to ask.")
 def check_size(endpoints: str) -> None:
-    """Fail until the leader has removed the retired members."""
+    """Heal the network if the size has yet to change, and fail until the retired members are removed."""
     retired = size.retired_names(_SHARED)
-    if retired and (reason := size.reason_to_wait(retired, size.read_member_lists(endpoints.split(",")))):
+    member_lists = size.read_member_lists(endpoints.split(","))
+    if retired and (reason := size.reason_to_wait(retired, member_lists)):
         raise click.ClickException(reason)
 
 

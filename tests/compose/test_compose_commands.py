@@ -74,6 +74,24 @@ def test_the_size_is_confirmed_by_a_majority(lists, reason):
     assert size.reason_to_wait({"n4", "n5"}, lists) == reason
 
 
+@pytest.mark.parametrize(
+    ("requested", "listed", "is_changing"),
+    [
+        (3, THREE, False),
+        (3, {"n1"}, False),
+        (3, THREE | {"n4"}, True),
+        (4, THREE, True),
+        (4, THREE | {"n4"}, False),
+        (4, THREE | {"n4", "n5"}, True),
+        (5, THREE | {"n4"}, True),
+        (5, THREE | {"n4", "n5"}, False),
+    ],
+)
+def test_only_the_optional_members_make_a_change_of_the_size(requested, listed, is_changing):
+    endpoints = [f"https://n{number}:2379" for number in range(1, requested + 1)]
+    assert size.is_changing(endpoints, listed) == is_changing
+
+
 def test_a_member_that_is_down_has_no_list():
     assert size.read_member_lists([f"http://127.0.0.1:{free_port()}"]) == [None]
 

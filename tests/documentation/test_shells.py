@@ -85,7 +85,7 @@ def test_the_pages():
     assert found == []
 
 
-@pytest.mark.parametrize("name", ["docker-compose.yml", "docker-compose.five.yml"])
+@pytest.mark.parametrize("name", ["docker-compose.yml", "docker-compose.four.yml", "docker-compose.five.yml"])
 def test_the_header_of_a_compose_file(name):
     lines = re.findall(r"^#   (docker .*)", (ROOT / name).read_text(), re.MULTILINE)
     assert lines

@@ -24,7 +24,12 @@ from tests.support.environment import clean_environment
 from tests.support.free_ports import free_ports
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
-_FILES = {3: ["docker-compose.yml"], 5: ["docker-compose.yml", "docker-compose.five.yml"]}
+_FILES = {
+    3: ["docker-compose.yml"],
+    4: ["docker-compose.yml", "docker-compose.four.yml"],
+    5: ["docker-compose.yml", "docker-compose.five.yml"],
+}
+_SIZES = list(_FILES)
 _RELEASE = "d3505ad1"  # the last one with a separate five-member cluster
 _RELEASED_SIZES = [(3, 5), (5, 3), (5,), (3,)]  # the clusters that it has run, in order
 _STEPS = 10
@@ -102,7 +107,7 @@ def _random_command(random):
 def _walk(walk, seed, directory):
     random = Random(seed)
     root = ROOT
-    sizes = [random.choice([3, 5])]
+    sizes = [random.choice(_SIZES)]
     if seed % 2:
         root = directory / "released"
         sizes = _RELEASED_SIZES[seed // 2 % len(_RELEASED_SIZES)]
@@ -117,10 +122,10 @@ def _walk(walk, seed, directory):
         walk.check(sizes[-1])
         for step in range(1, _STEPS + 1):
             # Compose refuses some commands, such as `start` after `down`.
-            walk.run(random.choice([3, 5]), *_random_command(random), check=False)
+            walk.run(random.choice(_SIZES), *_random_command(random), check=False)
             time.sleep(random.choice([0, 1, 6]))  # the next one may interrupt a change of members
             if step % 5 == 0:
-                size = random.choice([3, 5])
+                size = random.choice(_SIZES)
                 walk.run(size, "up", "-d", "--wait", "--wait-timeout=180")
                 walk.check(size)
                 walk.kill_leader(size)
