@@ -270,7 +270,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
         page.set_default_timeout(2000 * PATIENCE_SECONDS)
         until(lambda: _opens(page, healthy.page_url), "the page")
         wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
-        wait_for_text(page, "#no-introduction", "needs three members, and this cluster has 5")
+        wait_for_text(page, "#introduction", "Start the introduction")
         open_panels(page)
 
         old = healthy.wait_leader()
@@ -444,6 +444,19 @@ def test_killing_recreating_and_resizing_keep_one_cluster_and_every_write(cluste
         # Otherwise `certs` would retire n4 and n5 at a later test's `start`: see "Five members" in docker.md.
         walk.run(5, *up)
         walk.check(5)
+
+
+def test_a_change_of_the_size_heals_a_split_network(healthy):
+    """Both splits leave no majority, once Compose has deleted the containers. It needs the health checks."""
+    walk = Walk(healthy, [])
+    up = ("up", "-d", "--no-build", "--wait", f"--wait-timeout={START_SECONDS:.0f}")
+    walk.run(5, *up)
+    with walk.writing():
+        for groups, size in ((("n1,n2", "n3,n4,n5"), 4), (("n1,n2", "n3,n4"), 5)):
+            healthy.docker("exec", healthy.container("view"), "miniraft", "view", "partition", *groups)
+            walk.run(size, *up)
+            walk.check(size)
+    healthy.compose("up", "--detach", "--no-build")  # without the health checks again
 
 
 def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(healthy):

@@ -6,7 +6,7 @@ from tests.support.browser import open_panels
 
 _PREPARED = """() => {
     const shown = (selector) => [...document.querySelectorAll(selector)].find((one) => one.checkVisibility());
-    const button = shown("#guide .repair button:enabled");
+    const button = shown("#guide .repair button.do:enabled");
     return shown("#guide .steps") ? "ready" : button && (shown("#guide .repair .bad") ? "failed" : "prepare");
 }"""
 # In one go, because the web UI disables its buttons whenever it lacks news.
@@ -35,7 +35,9 @@ def prepare_scenario(page, title):
     page.locator("#scenario").select_option(label=title)
     while (state := page.wait_for_function(_PREPARED, polling=200).json_value()) != "ready":
         assert state != "failed", page.locator("#guide").inner_text()
-        page.locator("#guide .repair button").evaluate("(button) => button.click()")  # it may be gone by now
+        page.locator("#guide .repair button.do").evaluate(
+            "(button) => button.click()"
+        )  # it may be gone by now
 
 
 def press_step(page, index):

@@ -133,7 +133,7 @@ def test_a_leader_that_only_its_follower_reaches_still_leads(page):
     assert contradictions(said, takes_puts=True, has_put_failed=False) == []
 
 
-def test_under_compose_a_member_that_was_to_be_paused_is_unpaused(page):
+def test_under_compose_a_member_that_has_only_fallen_silent_is_unpaused(page):
     commands = {command: f"{command} {{name}}" for command in ("kill", "restart", "pause", "resume")}
     compose = {"source": "compose", "can": ["key", "writer", "partition"], "commands": commands}
     hello, viewer = Outages(seed=0).run.session.hello() | compose, Viewer()
@@ -142,9 +142,8 @@ def test_under_compose_a_member_that_was_to_be_paused_is_unpaused(page):
     show(page, hello | {"records": viewer.model.history.all()}, START_MS)
     open_panels(page)
     page.locator("#scenario").select_option(label="Split four members 2 + 2")
-    wait_for_text(page, ".repair code", "make cluster")
+    wait_for_text(page, ".repair code", "docker-compose.four.yml up")
     page.locator("#scenario").select_option(label="Kill the leader")
-    page.locator("[data-member=n3] [data-command=pause]").click()
     viewer.loses(3)
     viewer.waits()
     show(page, hello | {"records": viewer.model.history.all()}, START_MS + 1)

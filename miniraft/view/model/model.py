@@ -146,6 +146,11 @@ class Model:
         if name in self._tracks:
             self._tracks[name].fall_silent(now_ms)
 
+    def closed(self, name: str) -> None:
+        """Notes that a silent member has closed or refused a connection, which a paused one never does."""
+        if name in self._tracks:
+            self._tracks[name].absence = "closed"
+
     def refused(self, name: str, refusal: str, now_ms: float) -> None:
         """Notes that a member refuses the viewer. `refusal` says why, and what to do."""
         if name in self._tracks:
@@ -286,6 +291,7 @@ class Model:
             has_started=listed is None or bool(listed.client_urls),
             is_heard=listed is not None and not (track.number or track.state) and self._is_heard(listed.id),
             refusal=track.refusal,
+            absence=track.absence if track.process == "unreachable" else "",
         )
 
     def _is_heard(self, member_id: int) -> bool:

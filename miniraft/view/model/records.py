@@ -8,6 +8,7 @@ Of one `member`:
 
 process     state, pid, started (ms), heard: its process. A source without processes says running or
             unreachable. `heard`: the viewer has never reached it, but another member hears from it.
+            `absence`: whether an unreachable member's connection is "closed" or only "silent"; else "".
 answer      answer, asked (ms), refusal: its status; null if it does not answer, or refuses the viewer.
             Then `refusal` says why, and what to do.
 raft        role, term, leader, cast, received, and `why` it last stood, after `silenceMs`
@@ -70,6 +71,7 @@ def process_record(member: MemberView, now_ms: float) -> Record:
         "pid": member.pid,
         "started": round(member.started_at * 1000, 3),
         "heard": member.is_heard,
+        "absence": member.absence,
     }
 
 

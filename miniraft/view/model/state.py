@@ -44,6 +44,7 @@ class MemberView(NamedTuple):
     is_heard: bool = False  # the viewer has never reached it, but another member hears from it
     has_started: bool = True  # whether the member list has its client URLs, as it must before it serves
     refusal: str = ""  # if it runs but refuses the viewer: why, and what to do
+    absence: str = ""  # of an unreachable one, if known: its connection is "closed", or only "silent"
 
     @property
     def is_voter(self) -> bool:

@@ -36,6 +36,7 @@ class Track:
         self.answers = False
         self.is_silent = False  # it does not report its state although its process runs
         self.refusal = ""  # see `MemberView`
+        self.absence = ""  # likewise
         self.raft = RaftState()
         self.recorded: dict[str, pb.State] = {}  # by kind of record: the last state that it was made from
         self._name_of = name_of
@@ -138,6 +139,7 @@ class Track:
         self.refusal = ""
         if not self.number and self.process == "running":
             self.process = "unreachable"
+            self.absence = "silent"
             self.changed_ms = now_ms
 
     def refuse(self, refusal: str, now_ms: float) -> None:

@@ -16,3 +16,21 @@ export function setCommand(element, line = "") {
 
 /** @type {(line: string) => Element} */
 export const commandOf = (line) => setCommand(html("code"), line);
+
+/**
+ * Returns a command with a button that copies it. Its label is in the style sheet, so no selection includes it.
+ * @param {string} line
+ */
+export function copyableCommand(line) {
+  const code = commandOf(line);
+  const copy = async () => {
+    try {
+      await navigator.clipboard.writeText(line);
+      button.classList.add("copied");
+    } catch {
+      getSelection()?.selectAllChildren(code); // for the keyboard, where the page may not use the clipboard
+    }
+  };
+  const button = html("button", { type: "button", class: "copier", "aria-label": "copy the command", onclick: copy });
+  return html("div", { class: "copyable" }, code, line !== "Ctrl-C" && button);
+}

@@ -64,6 +64,7 @@ class MemberTracks {
       answers: process.state === "running" && Boolean(answer?.answer),
       report: this.#lastReport(answerIndex),
       heard: Boolean(process.heard),
+      absence: process.absence,
       refusal,
       pulse: refusal ? undefined : ofProcess(pulse, pulse?.time),
       log: isLogOld ? undefined : log,

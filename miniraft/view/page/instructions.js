@@ -1,7 +1,8 @@
 // Shows what carries out a lesson's actions: the lines to type, and the label of a button.
 
-import { commandOf } from "./command.js";
-import { html } from "./dom.js";
+import { fitted, lostServerAdvice } from "./absence.js";
+import { commandOf, copyableCommand } from "./command.js";
+import { html, setText } from "./dom.js";
 import { alternatives } from "./preparation.js";
 import { actionLine } from "./shell.js";
 import { list } from "./words.js";
@@ -10,7 +11,7 @@ import { list } from "./words.js";
 
 /** @type {(actions: Action[], now: Moment, cluster: Cluster) => string[]} */
 export const linesOf = (actions, now, cluster) =>
-  actions.map((action) => action.line ?? actionLine(action, now, cluster)).filter(Boolean);
+  actions.map((action) => action.line ?? actionLine(fitted(action, now), now, cluster)).filter(Boolean);
 
 /**
  * Returns the actions that a button can carry out. The user has to type the others.
@@ -47,15 +48,42 @@ export class Instructions {
    * Shows the lines, and what else may bring back the first member that `actions` start and the viewer does not reach.
    * @type {(lines: string[], actions: Action[], now: Moment, cluster: Cluster) => void}
    */
-  update(lines, actions, { members }, cluster) {
-    const unreachable = members.filter(({ state }) => state === "unreachable").map(({ name }) => name);
+  update(lines, actions, now, cluster) {
+    const unreachable = now.members.filter(({ state }) => state === "unreachable").map(({ name }) => name);
     const doubtful = actions.filter(({ member }) => unreachable.includes(member ?? ""));
-    const others = doubtful.map((action) => alternatives(cluster, action)).find((found) => found.length) ?? [];
-    fill(this.lines, lines.map(commandOf));
+    const others = doubtful.map((action) => alternatives(cluster, fitted(action, now)));
+    this.show(lines, others.find((found) => found.length) ?? []);
+  }
+
+  /** @type {(lines: string[], others: string[][]) => void} */
+  show(lines, others) {
+    fill(this.lines, lines.map(copyableCommand));
     fill(
       this.otherwise,
       others.map(([words, line]) => html("p", {}, words, commandOf(line))),
     );
+  }
+}
+
+/** Takes the place of a lesson while the web UI's own container does not answer. */
+export class LostServer {
+  #words = html("p");
+  #instructions = new Instructions();
+
+  /** @param {HTMLElement} place */
+  constructor(place) {
+    this.place = place;
+    place.replaceChildren(this.#words, this.#instructions.lines, this.#instructions.otherwise);
+  }
+
+  /** @type {(cluster: Cluster, gapMs: number) => void} */
+  update(cluster, gapMs) {
+    const [first, ...others] = lostServerAdvice(cluster, gapMs);
+    this.place.hidden = !first;
+    if (!first) return;
+    const [words, line] = first;
+    setText(this.#words, words);
+    this.#instructions.show([line], others);
   }
 }
 

@@ -3,16 +3,18 @@
 import { now as clock, post } from "./connection.js";
 import { Copies } from "./copies.js";
 import { byId, html, setAttributes, setText } from "./dom.js";
+import { doneEarly } from "./early.js";
 import { setExplained } from "./glossary.js";
 import { forButton, Instructions, labelFor, linesOf } from "./instructions.js";
 import { closePanel, openPanel, recall, recallProgress, remember, rememberProgress } from "./panels.js";
-import { isPossible, offers, preparation, repairs } from "./preparation.js";
+import { isPossible, isResizable, preparation, repairs } from "./preparation.js";
 import { SCREENS, USES } from "./screens.js";
 import { expecting, followed, lastingChange, situationAt, wayBack } from "./situation.js";
 import { SlowElection } from "./slow-election.js";
 
 /** @import { History } from "./history.js" */
 /** @import { Lesson, Write } from "./lesson.js" */
+/** @import { Begins } from "./preparation.js" */
 /** @import { Screen } from "./screens.js" */
 /** @import { Situation } from "./situation.js" */
 /** @import { Action, Answer, Cluster, Moment } from "./types.js" */
@@ -48,6 +50,7 @@ export class Introduction {
   #visit = { state: "to do" };
   #press = () => {};
   #timer = 0;
+  #wentBackAt = 0; // whoever goes back wants to do a step again, and has not done it early
   /** @type {Lesson | null} */
   lesson = null;
 
@@ -71,7 +74,7 @@ export class Introduction {
     this.seen = html("p", { class: "result" });
     this.failure = html("p", { class: "bad" });
     this.button = html("button", { type: "button", class: "do", onclick: () => this.#press() });
-    this.back = html("button", { type: "button", class: "quiet", onclick: () => this.#go(this.#index - 1) }, "back");
+    this.back = html("button", { type: "button", class: "quiet", onclick: () => this.#goBack() }, "back");
     const skip = () => this.#go(this.#index === OFFER ? Infinity : this.#index + 1);
     this.skip = html("button", { type: "button", class: "quiet", onclick: skip });
     place.replaceChildren(
@@ -83,16 +86,14 @@ export class Introduction {
   }
 
   get isPossible() {
-    const { size, can } = this.cluster;
-    return isPossible({ uses: USES }, this.cluster) && (size === 3 || can.includes("add"));
+    const { cluster } = this;
+    return isPossible({ uses: USES }, cluster) && (cluster.size === 3 || isResizable(cluster));
   }
 
   /** Why it is not offered, if only the size of the cluster is in the way; otherwise "". */
   get obstacle() {
     if (this.isPossible || !isPossible({ uses: USES }, this.cluster)) return "";
-    const { size, source } = this.cluster;
-    const words = `The introduction needs three members, and this cluster has ${size}.`;
-    return source === "compose" ? `${words} "docker compose up -d --wait" leaves three, and keeps the keys.` : words;
+    return `The introduction needs three members, and this cluster has ${this.cluster.size}.`;
   }
 
   /** Whether this browser has neither finished nor declined it. */
@@ -125,7 +126,7 @@ export class Introduction {
   }
 
   get #screens() {
-    return SCREENS.filter(({ uses = [] }) => uses.every((command) => offers(this.cluster, command)));
+    return SCREENS.filter(({ hasFour }) => !hasFour || isResizable(this.cluster));
   }
 
   /** Shows the offer, or begins the present screen again. */
@@ -135,11 +136,19 @@ export class Introduction {
   }
 
   close() {
-    if (!this.place.hidden && this.isPossible) remember("introduction", "seen"); // a resize is not a refusal
-    this.#keep();
+    // Otherwise the user has not left it. A viewer that has just started cannot offer it yet, for example.
+    if (!this.place.hidden && this.isPossible) {
+      remember("introduction", "seen");
+      this.#keep();
+    }
     this.place.hidden = true;
     this.#visit = { state: "to do" };
     this.lesson = null;
+  }
+
+  #goBack() {
+    this.#wentBackAt = clock();
+    this.#go(this.#index - 1);
   }
 
   /** @param {number} index */
@@ -177,13 +186,15 @@ export class Introduction {
     if (this.#hasSlipped(now)) return this.#go(this.#index); // which updates again
     const [screen, visit] = [this.#screens[this.#index], this.#visit];
     const { copies, cluster } = this;
-    const begins = visit.state === "to do" && screen?.begins;
-    const lacking = begins ? preparation({ needs: 1, ...begins }, now, cluster) : null;
+    const needs = visit.state === "to do" && screen?.begins;
+    const begins = typeof needs === "function" ? needs(now, cluster) : needs;
+    const lacking = begins ? preparation(begins, now, cluster) : null;
+    if (begins && lacking && usable && this.#takeUpEarly(screen, begins, now, history)) return;
     const actions = lacking ? forButton(lacking.actions, cluster) : (screen?.run?.(now, cluster) ?? []);
     const isIdle = !lacking && !actions.length && !screen?.writes;
     this.lesson = screen ? this.#lessonOf(screen, now, history) : null;
     if (screen && !this.lesson?.time && (visit.state === "done" || (visit.state === "to do" && isIdle))) {
-      this.#observe(screen, now);
+      this.#observe(screen, now, history);
     }
     clearTimeout(this.#timer);
     const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
@@ -193,25 +204,27 @@ export class Introduction {
     // In a microtask, because the picture's caption is drawn later in this frame.
     if (isNewResult) queueMicrotask(() => this.seen.scrollIntoView({ block: "nearest" }));
     setText(this.failure, visit.failure);
-    const isNewSlip = lacking?.actions.length && !this.lacks.textContent;
+    const isSlip = Boolean(lacking?.actions.length || lacking?.lines);
+    const isNewSlip = isSlip && !this.lacks.textContent;
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
-    this.lacks.classList.toggle("slip", Boolean(lacking?.actions.length));
+    this.lacks.classList.toggle("slip", isSlip);
     if (typed && visit.situation && !this.#hasAsked(screen)) rememberProgress("asked", cluster, screen.title);
     const asked = typed ? [typed] : (lacking?.actions ?? []);
-    this.instructions.update(linesOf(asked, now, cluster), asked, now, cluster);
+    const lines = lacking?.lines ?? linesOf(asked, now, cluster);
+    this.instructions.update(lines, asked, now, cluster);
     if (isNewSlip) queueMicrotask(() => this.instructions.lines.scrollIntoView({ block: "nearest" }));
     this.skip.hidden = visit.state === "seen";
     if (screen?.leavesAllUp && visit.state === "seen") {
       this.#offer("Next, with all members", () => {
         this.#go(this.#index + 1);
-        this.#run(repairs(now, cluster), null, now, history);
+        this.#run(repairs(now), null, now, history);
       });
     } else if (!screen || visit.state === "seen") {
       const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
       this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
     } else if (this.lesson?.time) this.#offer("slow motion …", null);
     else if (visit.state !== "to do" || (lacking && !actions.length)) {
-      this.#offer(asked.length ? "waiting for you …" : "waiting …", null);
+      this.#offer(asked.length || lines.length ? "waiting for you …" : "waiting …", null);
     } else {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
       const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
@@ -220,6 +233,20 @@ export class Introduction {
       const isOnlyTyped = actions.length > 0 && !forButton(actions, cluster).length;
       if (isOnlyTyped && !visit.failure && this.#hasAsked(screen)) this.#press();
     }
+  }
+
+  /**
+   * Goes on with a screen whose action the user has already begun. Returns whether that is so.
+   * @type {(screen: Screen, begins: Begins, now: Moment, history: History) => boolean}
+   */
+  #takeUpEarly(screen, begins, now, history) {
+    const { run } = screen;
+    if (!run || this.#visit.failure) return false;
+    const early = doneEarly({ begins, run }, now, history, this.cluster, this.#wentBackAt);
+    // The page kills no further member unless its button is pressed.
+    if (!early || forButton(early.left, this.cluster).length) return false;
+    this.#run(run(early.before, this.cluster), screen, early.before, history, early.left);
+    return true;
   }
 
   /**
@@ -232,8 +259,8 @@ export class Introduction {
     if (!visit.situation || visit.state === "to do" || visit.state === "seen") return false;
     visit.situation = followed(visit.situation, now);
     // To the introduction, a member that is killed instead of paused has failed just as well.
-    const hasOtherMembers = lastingChange({ ...visit.situation, away: {} }, now, this.cluster);
-    return Boolean(hasOtherMembers || wayBack(visit.situation, now, this.cluster));
+    const hasOtherMembers = lastingChange({ ...visit.situation, away: {} }, now);
+    return Boolean(hasOtherMembers || wayBack(visit.situation, now));
   }
 
   /** @type {(screen: Screen, now: Moment, history: History) => Lesson} */
@@ -254,9 +281,9 @@ export class Introduction {
 
   /**
    * Sends the screen's writes once the cluster is ready for them, and then waits for its result.
-   * @type {(screen: Screen, now: Moment) => void}
+   * @type {(screen: Screen, now: Moment, history: History) => void}
    */
-  #observe(screen, now) {
+  #observe(screen, now, history) {
     const visit = this.#visit;
     const before = visit.before ?? now;
     if (screen.writes && !visit.writes) {
@@ -264,7 +291,8 @@ export class Introduction {
       if (puts) this.#write(puts, visit);
       return;
     }
-    visit.seen = screen.seen(now, before, this.copies, visit.writes?.map(({ action }) => action) ?? []) || "";
+    const writes = visit.writes?.map(({ action }) => action) ?? [];
+    visit.seen = screen.seen(now, before, this.copies, writes, history) || "";
     if (visit.seen) visit.state = "seen";
   }
 
@@ -298,10 +326,10 @@ export class Introduction {
   }
 
   /**
-   * Without a screen, the actions only prepare one.
-   * @type {(actions: Action[], screen: Screen | null, before: Moment, history: History) => Promise<void>}
+   * Without a screen, the actions only prepare one. Only those that are `due` are carried out.
+   * @type {(actions: Action[], screen: Screen | null, before: Moment, history: History, due?: Action[]) => Promise<void>}
    */
-  async #run(actions, screen, before, history) {
+  async #run(actions, screen, before, history, due = actions) {
     /** @type {Visit} */
     const visit = { state: "running", before };
     this.#visit = visit;
@@ -309,13 +337,13 @@ export class Introduction {
       visit.situation = expecting(situationAt(before), actions);
       const isElection = screen.marks.includes("vote");
       // The page's clock may be ahead of the source's, and would then hide the screen's own write.
-      visit.since = isElection ? clock() : (history.latest("written")?.time ?? 0) + 1;
+      visit.since = isElection ? Math.min(clock(), before.time) : (history.latest("written")?.time ?? 0) + 1;
       if (isElection) visit.election = new SlowElection(before, history);
       this.copies.noteChanges();
     }
     byId("stage")?.scrollIntoView({ block: "nearest" });
     this.host.changed();
-    const { answer, left } = await this.host.run(actions, () => visit === this.#visit);
+    const { answer, left } = await this.host.run(due, () => visit === this.#visit);
     if (left || answer?.ok === false) visit.failure = failureWords(answer);
     // The records come after the answer. Until then, the button would offer the same preparation again.
     if (!screen) await new Promise((done) => setTimeout(done, 500));

@@ -62,7 +62,7 @@ export function closePanel(name) {
 }
 
 /**
- * Opens the panels that the user left open.
+ * Opens the panels that the user left open; after a reload, all that was open, also what a step has opened.
  * @param {() => void} changed
  */
 export function restorePanels(changed) {
@@ -71,5 +71,11 @@ export function restorePanels(changed) {
     details.open = recall(name) === "open";
     details.addEventListener("toggle", changed);
     details.firstElementChild?.addEventListener("click", () => remember(name, details.open ? "closed" : "open"));
+  }
+  for (const details of document.querySelectorAll("details")) {
+    const name = `open ${details.querySelector("summary")?.textContent}`;
+    const kept = recall(name, "sessionStorage");
+    if (kept) details.open = kept === "true";
+    details.addEventListener("toggle", () => remember(name, String(details.open), "sessionStorage"));
   }
 }

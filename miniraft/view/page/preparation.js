@@ -1,23 +1,26 @@
 // What a source can do, which scenarios that allows, and what brings the cluster to the start of one.
 
+import { fateOf } from "./absence.js";
 import { namesOf, runs, settling, situationOf, wayBack } from "./situation.js";
 import { list, quote } from "./words.js";
 
 /** @import { WayBack } from "./situation.js" */
 /** @import { Action, Cluster, Moment, Scenario } from "./types.js" */
 
-/** @type {Record<number, string[]>} by size: a sentence, and the lines to type */
-const COMPOSE_SIZES = {
-  4: [
-    "Compose runs three or five. Switch to a local cluster, and choose this scenario again: it then adds a fourth.",
-    "docker compose down",
-    "make cluster",
-  ],
-  5: ["Grow it, which keeps the keys:", "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait"],
+/** @typedef {Partial<Pick<Scenario, "needs" | "size">> & {down?: number}} Begins `down` members must not run */
+
+/** @type {Record<number, string>} the line that leads to each size, from any other */
+export const COMPOSE_SIZES = {
+  3: "docker compose up -d --wait",
+  4: "docker compose -f docker-compose.yml -f docker-compose.four.yml up -d --wait",
+  5: "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait",
 };
 
 /** @type {(cluster: Cluster, command: string) => boolean} */
 export const offers = ({ can, commands }, command) => can.includes(command) || command in commands;
+
+/** @type {(cluster: Cluster) => boolean} */
+export const isResizable = ({ can, source }) => can.includes("add") || source === "compose";
 
 /**
  * Returns the line that the source gives for a command, or "".
@@ -30,8 +33,8 @@ export function lineOfSource({ commands }, command, name) {
 }
 
 /**
- * Returns what else may bring a member back, each as words and a line to type. A viewer cannot tell a paused, stopped,
- * removed or disconnected container from the others, and each needs another command.
+ * Returns what else may bring a member back, each as words and a line to type. A viewer cannot be sure whether a
+ * container is paused, stopped, removed or disconnected, and each needs another command.
  * @type {(cluster: Cluster, action: Action) => string[][]}
  */
 export function alternatives(cluster, { command, member = "" }) {
@@ -48,7 +51,8 @@ export function alternatives(cluster, { command, member = "" }) {
  * @param {Action} action
  * @param {Moment} moment
  */
-export function hasHappened({ command, member }, { members }) {
+export function hasHappened({ command, member, size }, { members }) {
+  if (size) return members.length === size;
   const answers = Boolean(members.find(({ name }) => name === member)?.answers);
   return answers === (command === "restart" || command === "resume");
 }
@@ -59,35 +63,39 @@ export const isPossible = ({ uses = [], hurried }, cluster) =>
 
 /**
  * Returns what heals the network and starts every member.
- * @type {(moment: Moment, cluster: Cluster) => Action[]}
+ * @type {(moment: Moment) => Action[]}
  */
-export const repairs = (moment, cluster) => wayBack(situationOf(namesOf(moment)), moment, cluster)?.actions ?? [];
+export const repairs = (moment) => wayBack(situationOf(namesOf(moment)), moment)?.actions ?? [];
 
 /**
  * Returns what is missing for a lesson to begin, and the next actions towards it; null if it can begin.
- * @param {Pick<Scenario, "needs" | "size"> & {down?: number}} begins `down` members must not run
+ * @param {Begins} begins
  * @param {Moment} moment
  * @param {Cluster} cluster
  * @returns {WayBack | null}
  */
-export function preparation({ needs, size, down = 0 }, moment, cluster) {
+export function preparation({ needs = 1, size, down = 0 }, moment, cluster) {
   const { members } = moment;
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;
+  const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
+  const line = more && cluster.source === "compose" && COMPOSE_SIZES[wanted];
+  if (line) {
+    // `up` heals the network, and deletes the containers of the members that go. So only those that stay must run.
+    const staying = { ...situationOf(namesOf(moment).slice(0, wanted)), links: moment.cuts.links };
+    const how = `${more > 0 ? "Grow" : "Shrink"} it, which keeps the keys:`;
+    return wayBack(staying, moment) ?? { words: `${words} ${how}`, lines: [line], actions: [] };
+  }
   // The size can change only while all members run.
-  const away = likeliestDown(moment, cluster).slice(0, more ? 0 : down);
+  const away = likeliestDown(moment).slice(0, more ? 0 : down);
   const situation = situationOf(namesOf(moment), Object.fromEntries(away.map((name) => [name, "kill"])));
-  const lacking = wayBack(situation, moment, cluster) ?? settling(situation, moment);
+  const lacking = wayBack(situation, moment) ?? settling(situation, moment);
   if (lacking?.actions.length && away.length && members.filter((member) => !runs(member)).length > away.length) {
     const reason = `${list(away)} is down too, and can stay down: the other two are a majority.`;
     return { ...lacking, words: `${lacking.words} ${reason}` };
   }
   if (lacking || !more) return lacking;
-  const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
-  if (!cluster.can.includes(more > 0 ? "add" : "remove")) {
-    const [how = "", ...lines] = (cluster.source === "compose" && COMPOSE_SIZES[wanted]) || [];
-    return { words: `${words} ${how}`.trim(), lines, actions: [] };
-  }
+  if (!cluster.can.includes(more > 0 ? "add" : "remove")) return { words, actions: [] };
   const leaving = members.slice(wanted).map((member) => member.name);
   const actions = Array.from({ length: Math.abs(more) }, (_, index) =>
     more > 0 ? { command: "add", member: "" } : { command: "remove", member: leaving.at(-1 - index) },
@@ -98,11 +106,11 @@ export function preparation({ needs, size, down = 0 }, moment, cluster) {
 /**
  * Returns the members that are down already, and then the followers. Those that are known to be paused come first,
  * because the introduction has paused one, and any other is more likely a slip.
- * @type {(moment: Moment, cluster: Cluster) => string[]}
+ * @type {(moment: Moment) => string[]}
  */
-function likeliestDown({ members, leader }, { paused }) {
+function likeliestDown({ members, leader }) {
   const down = members.filter((member) => !runs(member));
-  const known = down.filter(({ name, status }) => status === "paused" || paused.has(name));
+  const known = down.filter((member) => fateOf(member) === "paused");
   return [
     ...known,
     ...down.filter((member) => !known.includes(member)),

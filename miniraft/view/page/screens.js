@@ -2,19 +2,22 @@
 
 import { logsAgree } from "./majorities.js";
 import { HEAL, partition } from "./network.js";
-import { repairs } from "./preparation.js";
+import { COMPOSE_SIZES, repairs } from "./preparation.js";
 import { put } from "./scenarios.js";
+import { hasToldElection, successionOf } from "./story.js";
 import { list } from "./words.js";
 
 /** @import { Copies } from "./copies.js" */
+/** @import { History } from "./history.js" */
+/** @import { Begins } from "./preparation.js" */
 /** @import { Action, Cluster, Moment } from "./types.js" */
 
 /**
  * @typedef {object} Screen
  * @property {string} title
  * @property {string} idea
- * @property {{size?: number, down: 0 | 1}} [begins] the cluster that it needs; without, any will do
- * @property {string[]} [uses] what the source must be able to do, beyond `USES`
+ * @property {Begins | ((now: Moment, cluster: Cluster) => Begins)} [begins] the cluster that it needs; without, any
+ * @property {boolean} [hasFour] it needs a source that can change the size
  * @property {string[]} marks what the picture draws, see `Lesson`; with "vote", it shows the election in slow motion
  * @property {string[]} [keys] of which each member shows its copy
  * @property {boolean} [leavesAllUp] going on to the next screen starts the members that this one has killed
@@ -23,7 +26,8 @@ import { list } from "./words.js";
  * @property {(now: Moment, copies: Copies) => string} label of the button
  * @property {(now: Moment, cluster: Cluster) => Action[]} [run]
  * @property {(now: Moment, before: Moment, copies: Copies) => Action[] | false} [writes] after `run`; false: not yet
- * @property {(now: Moment, before: Moment, copies: Copies, writes: Action[]) => string | false | null} seen
+ * @property {(now: Moment, before: Moment, copies: Copies, writes: Action[], history: History)
+ *   => string | false | null} seen
  */
 
 export const USES = ["kill", "restart", "pause", "resume", "partition", "key"];
@@ -75,10 +79,12 @@ const putWithOnly = (count) => (now, _before, copies) =>
   running(now).length === count &&
   areLeaderless(now, running(now)) && [hopelessPut("city", fresh(copies, "city"), running(now)[0])];
 
-// For a user who kills the leader instead of pausing it.
-const NO_TIMER =
-  "It did not even wait for its timer: miniraft notices a killed leader at once. " +
-  'etcd waits for a random timer, which the scenario "A paused leader" shows. ';
+/**
+ * Under Compose, one line leads to the size, and the user has to type it.
+ * @type {(action: Action, size: number, cluster: Cluster) => Action}
+ */
+const resizing = (action, size, { source }) =>
+  source === "compose" ? { ...action, size, line: COMPOSE_SIZES[size] } : action;
 
 /** @type {Screen[]} */
 export const SCREENS = [
@@ -121,12 +127,17 @@ export const SCREENS = [
     marks: ["heartbeat", "timer", "follows", "request", "vote", "tally"],
     label: (now) => `Pause the leader, ${leaderOf(now)}`,
     run: (now) => [{ command: "pause", member: leaderOf(now) }],
-    seen: ({ leader }, before) =>
-      leader &&
-      leader.term > before.term &&
-      `${leader.name} won the election, without any person's help. ` +
-        (leader.why === "disconnected" ? NO_TIMER : "") +
-        `Each election begins a new term, shown here by a change of colour. This is term ${leader.term}.`,
+    seen: (now, before, _copies, _writes, history) => {
+      const { leader } = now;
+      if (!leader || !hasToldElection(now, before.term, history)) return false;
+      const story = successionOf({ now, history, leader: leaderOf(before), term: before.term });
+      // The idea has explained the timers already.
+      const otherwise = story?.unlike ? `${story.lesson} ` : "";
+      return (
+        `${leader.name} won the election, without any person's help. ${otherwise}` +
+        `Each election begins a new term, shown here by a change of colour. This is term ${leader.term}.`
+      );
+    },
   },
   {
     title: "A majority is enough",
@@ -195,19 +206,20 @@ export const SCREENS = [
     marks: [...COPIES, "behind", "follows", "link", "rift", "tally"],
     keys: KEYS,
     label: () => "Heal the network",
-    run: (now, cluster) => [...(now.cuts.links.length ? [] : [HEAL]), ...repairs(now, cluster)],
+    run: (now) => [...(now.cuts.links.length ? [] : [HEAL]), ...repairs(now)],
     seen: (now, _before, copies) =>
       areAlike(copies, now) && `All follow ${leaderOf(now)}, and all copies are the same.`,
   },
   {
     title: "Would four be safer?",
     idea: "Three members can lose one. A fourth means one more copy. But what is more than half of four?",
-    begins: { size: 3, down: 0 },
-    uses: ["add", "remove"],
+    // The fourth may be there already. Under Compose it always is at the end, because `up` makes the page reload.
+    begins: ({ members }) => ({ size: members.length > 3 ? 4 : 3 }),
+    hasFour: true,
     marks: [...COPIES, "behind", "follows", "seats"],
     keys: KEYS,
     label: () => "Add a fourth member",
-    run: () => [{ command: "add", member: "" }],
+    run: ({ members }, cluster) => (members.length > 3 ? [] : [resizing({ command: "add", member: "" }, 4, cluster)]),
     seen: (now, _before, copies) =>
       now.total === 4 &&
       areAlike(copies, now) &&
@@ -218,7 +230,7 @@ export const SCREENS = [
     title: "Two of four fail",
     idea: "A cluster of three stopped when two members failed. Guess first: does a cluster of four go on?",
     begins: { size: 4, down: 0 },
-    uses: ["add", "remove"],
+    hasFour: true,
     marks: ["follows", "tally", "seats"],
     label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}, then write`,
     run: (now) => [followers(now)[0], leaderOf(now)].map(kill),
@@ -233,11 +245,13 @@ export const SCREENS = [
     idea:
       "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
       "It takes five to survive two. That is why clusters have three or five members.",
-    begins: { down: 0 },
+    // Compose deletes the container of the fourth before the leader removes it, and then it cannot be started.
+    begins: ({ members }, { source }) => (source === "compose" && members[3]?.status === "down" ? { size: 3 } : {}),
     marks: [],
     sizes: [3, 4, 5],
     label: () => "Go back to three",
-    run: (now) => (now.total === 4 ? [{ command: "remove", member: now.members[3].name }] : []),
+    run: ({ total, members }, cluster) =>
+      total === 4 ? [resizing({ command: "remove", member: members[3].name }, 3, cluster)] : [],
     seen: (now) =>
       now.total !== 4 && "The rules that you have seen are called Raft. The scenarios that follow go further.",
   },

@@ -3,11 +3,12 @@
 // No step has to spell that state out. A lesson begins with all members running and connected, and each of its actions
 // becomes part of the situation as soon as the cluster shows its effect. Every other change is a slip.
 
+import { bringBack, fateOf } from "./absence.js";
 import { HEAL, isCut, partition } from "./network.js";
 import { pairsOf } from "./ring.js";
 import { list, refusalWords } from "./words.js";
 
-/** @import { Action, Cluster, Member, Moment } from "./types.js" */
+/** @import { Action, Member, Moment } from "./types.js" */
 
 /**
  * It is plain data, so that it can be kept for a reload.
@@ -129,10 +130,11 @@ export function followed(situation, now, isWriting = false) {
 
 /**
  * Says what has happened that no command can take back, or returns "".
- * @type {(situation: Situation, now: Moment, cluster: Cluster) => string}
+ * @type {(situation: Situation, now: Moment) => string}
  */
-export function lastingChange({ names, away, awaited, isUnknown }, now, { can }) {
-  if (isUnknown) return "";
+export function lastingChange({ names, away, awaited, isUnknown }, now) {
+  // A viewer that has just started does not know the members yet.
+  if (isUnknown || !now.members.length) return "";
   const leaving = awaited.filter(({ command }) => command === "remove").map(({ member }) => member);
   const removed = names.filter((name) => !namesOf(now).includes(name) && !leaving.includes(name));
   if (removed.length) return `The cluster has lost ${list(removed)} from its list of members.`;
@@ -140,19 +142,10 @@ export function lastingChange({ names, away, awaited, isUnknown }, now, { can })
   if (added.length > awaited.filter(({ command }) => command === "add").length) {
     return `The cluster has gained ${list(added)}.`;
   }
-  // Only a source that pauses members itself can tell a paused one from a dead one.
-  const dead = now.members.find(({ name, status }) => away[name] === "pause" && status === "down");
-  return dead && can.includes("pause") ? `${dead.name} is ${dead.state}, but this step needs it paused.` : "";
+  const dead = now.members.find((member) => away[member.name] === "pause" && fateOf(member) === "ended");
+  const state = dead?.state === "unreachable" ? "stopped" : dead?.state;
+  return dead ? `${dead.name} is ${state}, but this step needs it paused.` : "";
 }
-
-/**
- * Returns the likelier command if the source cannot tell whether the member is paused.
- * @type {(member: Member, cluster: Cluster) => Action}
- */
-const start = ({ name, status }, { paused }) => ({
-  command: status === "paused" || paused.has(name) ? "resume" : "restart",
-  member: name,
-});
 
 /**
  * Says of each group of members that differ in the same way what they are, and what they should be.
@@ -190,11 +183,12 @@ function networkWayBack({ links, sides, awaited }, { cuts }) {
 
 /**
  * Returns how the cluster differs from a situation and what leads back, or null if it does not differ.
- * @type {(situation: Situation, now: Moment, cluster: Cluster, isWriting?: boolean) => WayBack | null}
+ * @type {(situation: Situation, now: Moment, isWriting?: boolean) => WayBack | null}
  */
-export function wayBack(situation, now, cluster, isWriting = false) {
+export function wayBack(situation, now, isWriting = false) {
   const { names, away, awaited, isUnknown } = situation;
   if (isUnknown) return null;
+  if (!now.members.length) return { words: "Waiting for a member to answer …", actions: [], isPassing: true };
   if (now.refusing.length) return { words: refusalWords(now), actions: [] };
   /** @type {(name: string) => boolean} */
   const isLeaving = (name) => awaited.some(({ command, member }) => command === "remove" && member === name);
@@ -210,7 +204,7 @@ export function wayBack(situation, now, cluster, isWriting = false) {
   const actions = [
     ...differing.filter(runs).map(({ name }) => ({ command: away[name], member: name })),
     ...(network?.actions ?? []),
-    ...differing.filter((member) => !runs(member)).map((member) => start(member, cluster)),
+    ...differing.filter((member) => !runs(member)).map(bringBack),
     // A loop in a terminal would not turn the page's writer on, so this action has no line.
     ...(lacksWriter ? [{ write: true, line: "" }] : []),
   ];

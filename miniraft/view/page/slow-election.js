@@ -1,7 +1,8 @@
 // An election takes milliseconds. This shows one in slow motion, from the records of the members.
 
-import { isOneTimer, stands } from "./election.js";
-import { list, seconds } from "./words.js";
+import { stands } from "./election.js";
+import { storyOf } from "./story.js";
+import { list } from "./words.js";
 
 /** @import { History } from "./history.js" */
 /** @import { Lesson } from "./lesson.js" */
@@ -63,17 +64,17 @@ export class SlowElection {
 
   /** @type {(winner: Member | null, hasWon: boolean) => [string, boolean][]} */
   #stations(winner, hasWon) {
-    const { name, why, silenceMs = 0, received } = winner ?? {};
+    const { name, received } = winner ?? {};
     const voters = received?.votes.filter(({ granted, member }) => granted && member !== name) ?? [];
-    const after = isOneTimer(silenceMs, this.history.longestTimerMs) ? ` after ${seconds(silenceMs)}` : "";
-    const timer = `${name}'s timer runs out${after}`;
-    const noticed = why === "disconnected" ? `${name} sees its connection close` : timer;
+    const story = winner && storyOf(winner, this.history.longestTimerMs, this.old);
+    const [failed, noticed] = story?.stations ?? [`${this.old} falls silent`, "a follower notices"];
+    const votes = `${list(voters.map(({ member }) => member))} ${voters.length > 1 ? "vote" : "votes"} for ${name}`;
     const hasStood = this.#hasAnyStood || Boolean(winner);
     return [
-      [`${this.old} falls silent`, true],
-      [winner ? noticed : "a follower notices", hasStood],
+      [failed, true],
+      [noticed, hasStood],
       [`${name ?? "it"} asks for votes`, hasStood],
-      [hasWon ? `${list(voters.map(({ member }) => member))} votes for ${name}` : "it gets a vote", hasWon],
+      [hasWon ? votes : "it gets a vote", hasWon],
     ];
   }
 }

@@ -4,6 +4,7 @@
 
 import { isCut } from "./network.js";
 import { refused } from "./scenarios.js";
+import { WRITER_KEY } from "./story.js";
 
 /** @import { Action, Answer, Entry, Known, Log, Step } from "./types.js" */
 
@@ -11,8 +12,6 @@ import { refused } from "./scenarios.js";
  * The cluster when a step was first shown. What had happened by then is not the effect of that step.
  * @typedef {{commit: number, size: number, writerPuts: number}} Baseline
  */
-
-const WRITER_KEY = "counter"; // of the loop that is shown for "write once a second"
 
 /** @type {(known: Known) => Baseline} */
 export const baselineOf = ({ now, history }) => ({
@@ -65,7 +64,7 @@ function hasChangedMember({ command = "", member: name }, { now, cluster }) {
   if (!member) return null;
   if (command === "restart" || command === "resume") return member.status === "running";
   if (cluster.can.includes(command)) return member.status === (command === "pause" ? "paused" : "down");
-  // A viewer that does not run the processes cannot tell a paused member from a dead one.
+  // The user has typed it, and may have mixed up kill, stop and pause. Each step then tells what came of that.
   return !member.answers && !member.heard;
 }
 

@@ -60,6 +60,7 @@
  * @property {number | null} [pid]
  * @property {Report | null} [report]
  * @property {boolean} [heard] by another member, though the source cannot reach it
+ * @property {string} [absence] of an unreachable one, if known: its connection is "closed", or only "silent"
  * @property {string} [refusal] why it refuses the viewer, and what to do; its role is then "refuses"
  * @property {string} [why] it last stood: "timeout", "disconnected", "transfer" or "first"
  * @property {number} [silenceMs] before it last stood
@@ -90,7 +91,6 @@
  * @typedef {object} Cluster
  * @property {Map<string, {name: string, url: string, start?: string}>} members also removed ones
  * @property {number} size the number of members now
- * @property {Set<string>} paused the unreachable members that the page has asked the user to pause
  * @property {Set<string>} answering the members that answer now
  * @property {string} source
  * @property {string[]} can
@@ -125,6 +125,7 @@
  * @property {string} [post]
  * @property {Record<string, any>} [body]
  * @property {string} [line]
+ * @property {number} [size] for a line that adds or removes members: how many there are afterwards
  * @property {(known: Known) => boolean} [hasEffect] for a POST: whether its line has been typed in a terminal
  */
 
@@ -155,7 +156,9 @@
  * @property {(known: Known) => string | false | undefined} [spoiled] before it is run: what has happened that makes its
  *   expected result false for good. Which members must run, and which links be cut, follows from the earlier steps.
  * @property {(known: Known) => string | false | undefined} [missed] the same, after it has been run
- * @property {string} [why]
+ * @property {string | ((known: Known) => string)} [why] a function is asked once the result has been seen
+ * @property {(known: Known) => string | false} [overtaken] a text, if all that the step is for has happened unseen
+ * @property {(known: Known) => string} [typed] its result, if the user says that its line was typed
  * @property {string} [shows] the panel that opens when it is run
  * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened
  */

@@ -241,6 +241,13 @@ class Tracker:
         self._note_refusal(target, failure)
         if answered and not target.refuser:
             self._model.silent(answered, self._source.now_ms())
+        # The viewer itself may close a connection that has been silent for long, so that proves nothing.
+        if (
+            failure.code == Code.UNAVAILABLE
+            and (was_live or not failure.sent)
+            and not self._is_live(target.name)
+        ):
+            self._model.closed(target.name)
         if target.is_refused or target.is_delayed:
             why = explained(failure, self._remedy)
             self._say_once(target.refuser or target.name, f"{target.url} cannot be viewed: {why}", "problem")
@@ -267,7 +274,10 @@ class Tracker:
         if not name and (target.is_delayed or _lacks_credentials(failure)):
             # After other failures, an advertised URL may lead to something else.
             name = self._model.name_of(target.member_id or self._advertiser(target.url))
-        return "" if any(target.is_live and target.name == name for target in self.targets.values()) else name
+        return "" if self._is_live(name) else name
+
+    def _is_live(self, name: str) -> bool:
+        return any(target.is_live and target.name == name for target in self.targets.values())
 
     def _advertiser(self, url: str) -> int:
         """Returns the id of the only member that advertises a URL, or 0."""

@@ -14,13 +14,13 @@ _READ = """() => {
     const all = (selector) => [...document.querySelectorAll(selector)].filter((one) => one.checkVisibility());
     const text = (selector) => all(selector)[0]?.textContent ?? "";
     const place = ["#introduction", "#guide .repair", ".steps > li.next"].find((one) => all(one).length);
-    const awaited = text(`${place} p.seen`).split("waiting for you to type: ")[1];
+    const isAwaited = text(`${place} p.seen`).includes("waiting for you to type");
     const isOver = all(".steps > li.seen").length > 0 && !all(".steps > li.next").length;
     const isWaiting = all(`${place}:is(.running, .done, .failed)`).length > 0;
     const button = `${place} button.do:enabled:not([aria-disabled=true])`;
     return {
         step: isOver ? "over" : text("#introduction h3") || text(".steps > li.next .number"),
-        line: awaited ?? (isWaiting ? "" : text(`${place} .line code`)),
+        line: isWaiting && !isAwaited ? "" : text(`${place} .line code`),
         others: all(`${place} .otherwise code`).map((one) => one.textContent),
         button: text(button) && button,
         label: text(button),
@@ -34,8 +34,40 @@ _PRESS = """([selector, label]) => {
     const button = [...document.querySelectorAll(selector)].find((one) => one.checkVisibility());
     return button?.textContent === label && (button.click(), true);
 }"""
+# Each text that tells of an election, with the term that it names
+_STORIES = """() => {
+    const told = (...parts) => parts.map((part) => part?.textContent ?? "").join(" ");
+    const steps = [...document.querySelectorAll("#guide:not([hidden]) .steps > li.seen")];
+    const result = document.querySelector("#introduction:not([hidden]) .result");
+    return [
+        ...steps.map((step) => told(step.querySelector("p.seen"), step.querySelector(".why"))),
+        result?.textContent.includes("won the election") ? told(result, document.getElementById("told")) : "",
+        document.body.matches(".taught") ? "" : told(...document.querySelectorAll("#leads, #why")),
+    ];
+}"""
+# What only one reason for an election may make the web UI say
+TELLTALES = {
+    "timeout": "timer runs out|timer ran out",
+    "disconnected": r"connection close|connections of n\d closed",
+    "transfer": "to take over",
+}
+_FAILURES = ("kill", "stop", "pause")
 _SHOWN_RUNNING = """() => [...document.querySelectorAll("[data-node]:not(.down, .paused, .unknown)")]
     .map((node) => node.dataset.node)"""
+
+
+def check_stories(page):
+    """Compares what the web UI says of each election with its winner's record. Returns the reasons told."""
+    stories = page.evaluate(_STORIES)
+    records = hello_of(page.url)["records"]
+    reported = {record["term"]: record["why"] for record in records if record.get("role") == "leader"}
+    all_told = set()
+    for story in stories:
+        told = {why for why, telltale in TELLTALES.items() if re.search(telltale, story)}
+        if term := re.search(r"(?:leads in|This is) term (\d+)", story):
+            assert told <= {reported.get(int(term[1]))}, f"{story}\nbut the members report {reported}"
+            all_told |= told
+    return all_told
 
 
 class CarelessLearner:
@@ -53,6 +85,7 @@ class CarelessLearner:
         slipped = set()
         for _ in range(MOST_MOVES):
             asked = until(self._next_request, self._report, WAIT_SECONDS)
+            check_stories(self.page)
             step = asked["step"]
             if step == "over" or asked["label"] == "Finish":
                 return slipped
@@ -112,8 +145,12 @@ class CarelessLearner:
 
     def _slip(self):
         name, state = self._random.choice(sorted(self.terminal.states().items()))
-        wrong = {"running": ("kill", "pause"), "paused": ("kill", "resume"), "down": ("restart",)}[state]
-        slip = self._random.choice((*wrong, *wrong, "partition", "heal", "reload", "skip", "wrong command"))
+        wrong = {"running": _FAILURES, "paused": ("kill", "resume"), "down": ("restart",)}[state]
+        slip = self._random.choice((*wrong, *wrong, "partition", "heal", "reload", "skip"))
+        asked = re.search(rf" ({'|'.join(_FAILURES)}) (n\d)$", self._read()["line"])
+        if asked and self._random.random() < 0.5:
+            slip = self._random.choice([other for other in _FAILURES if other != asked[1]])
+            name = asked[2]
         is_button_at_work = bool(self.story) and "presses" in self.story[-1]
         self.story.append(f"SLIP: {slip}")
         if slip == "reload":
@@ -121,8 +158,6 @@ class CarelessLearner:
         elif slip == "skip":
             # Only the introduction can skip a step, and skipping its last one would leave it.
             self.page.evaluate(_PRESS, ["#introduction:has(.dots i:not(.reached)) .quiet:last-child", "skip"])
-        elif slip == "wrong command":
-            self._confuse_kill_and_pause()
         else:
             result = self._type(self._commands[slip].replace("{name}", name).replace("{groups}", name))
             if slip in ("partition", "heal") and result.returncode == 0 and not is_button_at_work:
@@ -138,12 +173,6 @@ class CarelessLearner:
             self.page.locator("#scenario").input_value() == chosen or self._read()["step"] == "New to etcd?"
         )
         assert self.page.locator(".steps > li.seen").count() >= done, self._report()
-
-    def _confuse_kill_and_pause(self):
-        line = self._read()["line"]
-        if found := re.search(r" (kill|pause) (n\d)$", line):
-            other = "pause" if found[1] == "kill" else "kill"
-            self._type(self._commands[other].replace("{name}", found[2]))
 
     def _wait_for_network(self, alone):
         """Compose's viewer may learn of a change after the command has ended, from the members that run."""

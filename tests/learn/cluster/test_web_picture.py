@@ -317,19 +317,21 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         assert page.locator("[data-member=n1] button").all_inner_texts() == ["kill -9", "start"]
         run_step(page, 0)
         page.locator(".steps > li.next button.do").click()
-        name = wait_for_text(page, ".steps > li.running p.seen", "waiting for you to type: kill it ").split()[
-            -1
-        ]
-        assert page.locator("#result code").inner_text() == f"kill it {name}"
+        wait_for_text(page, ".steps > li.running p.seen", "waiting for you to type")
+        name = wait_for_text(page, ".steps > li.running code", "kill it ").split()[-1]
+        assert " ".join(page.locator(".picture, .guide").all_inner_texts()).count("kill it") == 1
+        page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+        page.get_by_role("button", name="copy the command").click()
+        page.locator(".copier.copied").wait_for()
+        assert page.evaluate("() => navigator.clipboard.readText()") == f"kill it {name}"
         miniraft(cluster.directory, "kill", name)
         wait_for_text(page, ".steps > li:nth-child(2) p.seen", "leads in term")
-        assert page.locator("#result").is_hidden()
         page.locator("#writer").click()
         wait_for_text(page, "#writer", "write once a second")
 
         page.get_by_role("button", name="restart scenario").click()
         assert wait_for_text(page, ".repair code", "start it") == f"start it {name}"
-        assert page.locator(".repair button").is_hidden()
+        assert page.locator(".repair button.do").is_hidden()
         miniraft(cluster.directory, "start", name)
         page.locator(".steps > li.next").wait_for()
 
@@ -403,15 +405,15 @@ def test_an_open_page_follows_a_shrink_under_compose(cluster, browser, tmp_path)
         miniraft(cluster.directory, "add", "n4")
         with running(tmp_path, *words, command="view") as viewer:
             page.goto(viewer.wait_for("^web url=").partition("=")[2])
-            wait_for_text(page, "#no-introduction", "this cluster has 4")
+            page.get_by_role("button", name="Start the introduction").click()
+            wait_for_text(page, "#introduction", "the cluster has 4. Shrink it")
+            page.locator("#scenario").select_option(label="Kill the leader")
             page.locator("[data-copy=n1]", has_text="greeting = hello").wait_for()
             page.locator("#scenario").select_option(label="Split five members 3 + 2")
             wait_for_text(page, ".repair", "This needs 5 members")
-            assert page.locator("#no-introduction").is_hidden(), "it advises shrinking the cluster"
             page.locator("#scenario").select_option(label="Kill the leader")
             miniraft(cluster.directory, "remove", "n4")
             wait_for_text(page, "#quorum-words", "alive 3/3")
-            assert page.locator("#no-introduction").is_hidden()
             assert page.locator("#scenario option[value=introduction]").count() == 1
 
 
@@ -439,7 +441,8 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         miniraft(cluster.directory, "pause", "n3")
         try:
             wait_for_text(page, "#picture-words", re.compile(r"alive.2/3.*n3 is unreachable"))
-            wait_for_text(page, ".repair", "Or, if n3 is paused: docker compose -f my.yml unpause n3")
+            wait_for_text(page, ".repair .line", "docker compose -f my.yml unpause n3")
+            wait_for_text(page, ".repair", "Or, if n3 is stopped: docker compose -f my.yml start n3")
         finally:
             miniraft(cluster.directory, "resume", "n3")
 
@@ -449,6 +452,8 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         wait_for_text(page, "#leads.warn", "reconnecting")
         page.clock.set_fixed_time(now + 600)
         wait_for_text(page, "#mode.bad", "docker compose -f my.yml ps --all")
+        assert wait_for_text(page, "#lost-server code", "start") == "docker compose -f my.yml start"
+        assert page.locator("#guide").is_hidden()
 
 
 def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
@@ -461,10 +466,14 @@ def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
             for name in ("n2", "n3"):
                 miniraft(cluster.directory, "pause", name)
             assert wait_for_text(page, "#why", "unpause n2 n3").splitlines()[1:] == [
-                "If stopped: docker compose -f my.yml start n2 n3",
                 "If paused: docker compose -f my.yml unpause n2 n3",
                 "If removed, disconnected or waiting: docker compose -f my.yml exec view miniraft doctor",
             ]
+            miniraft(cluster.directory, "kill", "n2")
+            assert wait_for_text(page, "#why", "start n2").splitlines()[1:3] == [
+                "If stopped: docker compose -f my.yml start n2",
+                "If paused: docker compose -f my.yml unpause n3",
+            ]
         finally:
-            for name in ("n2", "n3"):
-                miniraft(cluster.directory, "resume", name)
+            miniraft(cluster.directory, "restart", "n2")
+            miniraft(cluster.directory, "resume", "n3")

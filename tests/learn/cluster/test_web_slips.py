@@ -5,22 +5,24 @@ MINIRAFT_SLIP_SEED chooses other slips. A failure prints what the learner did, a
 
 import contextlib
 import os
+import re
 
 import pytest
 
-from tests.learn.cluster.careless_learner import CarelessLearner
+from tests.learn.cluster.careless_learner import CarelessLearner, check_stories
 from tests.learn.cluster.test_web_scenarios import SCENARIOS
 from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.local_cluster import miniraft
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.scenarios import prepare_scenario, run_step, type_step
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(1200)]
 
 SEED = os.environ.get("MINIRAFT_SLIP_SEED", "1")
 INTRODUCTION = "Introduction from zero"
-NOT_UNDER_COMPOSE = ("Grow from one to three", "A write that reached a minority", "Split four members 2 + 2")
+NOT_UNDER_COMPOSE = ("Grow from one to three", "A write that reached a minority")
 OF_ONE_SIZE = ("Grow from one to three", "Split five members 3 + 2", "Split four members 2 + 2")
 LESSONS = [
     *(("local", title) for title in (INTRODUCTION, *SCENARIOS)),
@@ -99,19 +101,21 @@ def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cl
     shown = wait_for_text(
         page, "#introduction", f"{follower} is unreachable, but this step needs it running."
     )
-    assert f"docker compose start {follower}" in shown
-    assert f"Or, if {follower} is paused" in shown
+    assert f"Or, if {follower} is stopped" in shown
     assert f"pause {leader}" not in page.locator("body").inner_text()
-    terminal.type(page.locator("#introduction .otherwise code").first.text_content())
+    terminal.type(wait_for_text(page, "#introduction .line code", f"docker compose unpause {follower}"))
     wait_for_text(page, "#introduction .line", "docker compose pause")
 
 
-def test_a_leader_that_is_killed_instead_of_paused_gets_no_tick(cluster, page, terminal):
+@pytest.mark.parametrize("typed", ["kill", "stop"])
+def test_a_leader_that_is_ended_instead_of_paused_gets_no_tick(cluster, page, terminal, typed):
     page.goto(cluster.urls["compose"])
     prepare_scenario(page, "A paused leader")
-    terminal.type(wait_for_text(page, ".steps > li.next .line code", "pause").replace("pause", "kill"))
-    wait_for_text(page, ".repair", "so it was stopped, not paused. The scenario has to begin again.")
+    terminal.type(wait_for_text(page, ".steps > li.next .line code", "pause").replace("pause", typed))
+    wait_for_text(page, ".repair", re.compile("stopped, .* paused. The scenario has to begin again."))
     assert "Why" not in page.locator("#guide").inner_text()
+    page.get_by_role("button", name="restart scenario").click()
+    assert "compose start" in wait_for_text(page, ".repair .line code", "docker")
 
 
 def test_a_pause_gets_no_tick_before_the_new_leader_has_told_why_it_stood(page):
@@ -127,17 +131,42 @@ def test_a_pause_gets_no_tick_before_the_new_leader_has_told_why_it_stood(page):
     assert results == [False, "n2 leads in term 3"]
 
 
-def test_a_leader_that_is_paused_instead_of_killed_is_not_said_to_be_missed_at_once(cluster, page, terminal):
+@pytest.mark.parametrize(("typed", "way_back"), [("pause", "unpause"), ("stop", "start")])
+def test_a_leader_that_is_not_killed_gets_its_own_story(cluster, page, terminal, typed, way_back):
     page.goto(cluster.urls["compose"])
     prepare_scenario(page, "Kill the leader")
     run_step(page, 0)
     leader = wait_for_text(page, ".steps > li.next .line code", "compose kill").split()[-1]
-    terminal.type(f"docker compose pause {leader}")
-    wait_for_text(
-        page, "#guide", f"but only after its timer ran out. Perhaps {leader} is paused, not killed."
-    )
-    page.locator("#writer").click()  # or it would go on during the next tests
-    page.locator("#writer[aria-pressed=false]").wait_for(state="attached")
+    terminal.type(f"docker compose {typed} {leader}")
+    guide = page.locator("#guide")
+    until(lambda: "✓ n" in guide.inner_text(), lambda: f"a new leader in: {guide.inner_text()}")
+    assert len(check_stories(page)) == 1
+    terminal.type(wait_for_text(page, ".steps > li.next .line code", f"compose {way_back} {leader}"))
+    assert "the longest time without an acknowledged write" in run_step(page, 3)
+    page.get_by_role("button", name="Next: Lose the quorum").click()
+    wait_for_text(page, ".steps > li.next", "Write a key while all members are up.")
+
+
+def test_the_introduction_takes_up_an_early_action_and_outlasts_a_change_of_the_size(cluster, page, terminal):
+    def press(*labels):
+        for label in labels:
+            page.locator("#introduction").get_by_role("button", name=label).click()
+
+    page.goto(cluster.urls["compose"])
+    press("Start the introduction", "skip", "skip")
+    leader = wait_for_text(page, "#introduction .do", "Pause the leader").split()[-1]
+    terminal.type(f"docker compose stop {leader}")
+    wait_for_text(page, "#introduction .result", "won the election")
+    assert len(check_stories(page)) == 1
+    terminal.type(f"docker compose start {leader}")
+    terminal.type("docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait")
+    press("Next")
+    page.reload()
+    wait_for_text(page, "#introduction", "This needs 3 members, and the cluster has 5.")
+    assert page.locator("#introduction h3").inner_text() == "A majority is enough"
+    press("skip", "skip", "Next", "skip", "skip")
+    terminal.type(wait_for_text(page, "#introduction .line code", "docker-compose.four.yml"))
+    wait_for_text(page, "#introduction .result", "3 of 4")
 
 
 def test_counts_that_have_begun_again_say_so(page):

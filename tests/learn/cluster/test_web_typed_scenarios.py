@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.programs, pytest.mark.timeout(600)]
 TYPED, COMMITTED = "typed in a terminal", r"entry \d+ is committed"
 LEADS, FOLLOWS = r"n\d leads in term", r"follows? n\d"
 SCENARIOS = {
-    "Kill the leader": ["your loop is writing", LEADS, FOLLOWS, TYPED],
+    "Kill the leader": ["your loop is writing", LEADS, FOLLOWS, "without a new write in the logs"],
     "A paused leader": [LEADS, TYPED, FOLLOWS],
     "Lose the quorum": [COMMITTED, "no leader", TYPED, TYPED, LEADS, COMMITTED, FOLLOWS],
     "A stale serializable read": [COMMITTED, LEADS, COMMITTED, "alone", TYPED, TYPED, FOLLOWS, TYPED],
@@ -78,7 +78,8 @@ def test_a_step_that_is_half_typed_asks_for_the_rest_and_can_be_finished_by_its_
     page.locator("[data-copy]", has_text="colour = blue").first.wait_for()
     first, second = page.locator(".steps > li.next .line code").all_text_contents()
     terminal.type(second)
-    wait_for_text(page, ".steps > li.next p.seen", f"waiting for you to type: {first}")
+    wait_for_text(page, ".steps > li.next p.seen", "waiting for you to type")
+    assert page.locator(".steps > li.next .line code").all_text_contents() == [first]
     page.locator(".steps > li.next button.do").click()
     wait_for_text(page, ".steps > li.seen", "✓ no leader")
 

@@ -15,8 +15,17 @@ from tests.support.patience import PATIENCE_SECONDS
 
 # Makes Compose's command lines act on the local cluster.
 _DOCKER = """
+resize() {
+    miniraft cluster heal
+    for number in 4 5; do
+        if [ $number -le $1 ]; then miniraft cluster add n$number; else miniraft cluster remove n$number; fi
+    done
+    true
+}
 docker() {
     case "$2 $3" in
+        "-f docker-compose.yml") case "$5" in *four*) resize 4;; *) resize 5;; esac;;
+        "up -d") resize 3;;
         "exec -e") env "$4" "${@:6}";;
         "exec view") "${@:4}";;
         exec*) eval "$(miniraft cluster env "$3")"; "${@:4}";;

@@ -1,0 +1,223 @@
+"""What the lessons say and advise, as tables. Node.js runs the web UI's modules, without a browser."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import miniraft.view
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import require_program
+
+pytestmark = pytest.mark.programs
+
+_PRELUDE = """
+import { History } from "./history.js";
+import * as absence from "./absence.js";
+import * as story from "./story.js";
+import { doneEarly } from "./early.js";
+import { whyWords } from "./election.js";
+import { linesOf } from "./instructions.js";
+import { preparation } from "./preparation.js";
+import { SCREENS } from "./screens.js";
+const given = JSON.parse(process.argv[2]);
+const history = new History(given.names, 0);
+history.add(given.records);
+history.longestTimerMs = 6000;
+const now = history.at(Infinity);
+const words = { kill: "kill", pause: "pause", resume: "unpause", restart: "start", doctor: "doctor" };
+const lines = Object.entries(words).map(([command, word]) => [command, `docker compose ${word} {name}`]);
+const cluster = { source: "compose", can: ["key", "partition"], commands: Object.fromEntries(lines) };
+const known = { now, history, cluster, leader: "n1", term: 2, begun: 1000 };
+"""
+GONE_MS = 20_000
+
+
+@pytest.fixture(scope="module")
+def evaluate(tmp_path_factory):
+    """A function that returns the value of an expression, given the records of some members."""
+    require_program("node")
+    page = tmp_path_factory.mktemp("modules") / "page"
+    shutil.copytree(Path(miniraft.view.__file__).with_name("page"), page)
+    (page / "package.json").write_text('{"type": "module"}')
+
+    def run(expression, records=(), size=3):
+        (page / "row.js").write_text(f"{_PRELUDE}console.log(JSON.stringify(({expression}) ?? null));")
+        given = json.dumps({"names": names(size), "records": records})
+        done = subprocess.run(
+            ["node", page / "row.js", given], capture_output=True, text=True, timeout=PATIENCE_SECONDS
+        )
+        assert done.returncode == 0, done.stderr
+        return json.loads(done.stdout.replace("\xa0", " "))
+
+    return run
+
+
+def names(size):
+    return [f"n{number}" for number in range(1, size + 1)]
+
+
+def process(name, time, state="running", absence="", started=0):
+    record = {"kind": "process", "member": name, "time": time}
+    return record | {"state": state, "absence": absence, "started": started}
+
+
+def gone(name, absence, time=GONE_MS):
+    return process(name, time, "unreachable", absence)
+
+
+def led_by(leader, term, time, members, why="timeout"):
+    """The records of members that have just elected a leader."""
+    votes = [{"member": name, "granted": True} for name in members]
+    for name in members:
+        record = {"member": name, "time": time}
+        answer = {"term": term, "leader": leader, "leads": name == leader}
+        yield record | {"kind": "answer", "asked": time, "answer": answer}
+        role = {"role": "leader" if name == leader else "follower", "term": term, "leader": leader}
+        received = {"term": term, "needed": 2, "votes": votes}
+        yield record | role | {"kind": "raft", "why": why, "silenceMs": 4300, "received": received}
+
+
+def healthy(size=3, why="first"):
+    return [*(process(name, 0) for name in names(size)), *led_by("n1", 2, 100, names(size), why)]
+
+
+def succeeded(why, time=GONE_MS + 10):
+    return led_by("n2", 3, time, ["n2", "n3"], why)
+
+
+@pytest.mark.parametrize(
+    ("why", "because", "station", "lesson", "unlike"),
+    [
+        ("timeout", "its timer ran out after 4.3 s", "n2's timer runs out after 4.3 s", "when its timer", ""),
+        ("disconnected", "connection closed", "n2 sees its connection close", "of n1 closed", "have closed"),
+        ("transfer", "asked it to take over", "n2 is asked to take over", "n1 asked it", "has asked n2"),
+    ],
+)
+def test_the_strip_and_the_steps_tell_why_the_winner_stood(evaluate, why, because, station, lesson, unlike):
+    records = [*healthy(), gone("n1", "silent"), *succeeded(why)]
+    strip, told = evaluate(f"[whyWords(now, {GONE_MS}, 6000), story.successionOf(known)]", records)
+    assert because in strip
+    assert told["stations"][1] == station
+    assert lesson in told["lesson"]
+    assert unlike in told.get("unlike", "")
+    assert ("unlike" in told) == bool(unlike)
+
+
+def test_nothing_is_told_before_the_winner_has_reported(evaluate):
+    statuses = [record for record in succeeded("transfer") if record["kind"] == "answer"]
+    assert evaluate("[now.leader.name, story.successionOf(known)]", [*healthy(), *statuses]) == ["n2", None]
+
+
+def test_the_first_election_says_why_it_has_no_timers(evaluate):
+    assert evaluate("whyWords(now, 200, 6000)", healthy()).endswith("its first election needs no timers.")
+
+
+@pytest.mark.parametrize(
+    ("why", "age_ms", "is_leaving"),
+    [("transfer", 500, True), ("transfer", 9000, False), ("timeout", 500, False)],
+)
+def test_a_leader_that_has_just_handed_over_may_be_stopping(evaluate, why, age_ms, is_leaving):
+    records = [*healthy(), *led_by("n2", 3, GONE_MS, names(3), why)]
+    assert evaluate(f"story.isLeaving('n1', now, history, {GONE_MS + age_ms})", records) == is_leaving
+
+
+@pytest.mark.parametrize(
+    ("puts", "seconds"),
+    [
+        pytest.param([(1, 0, 0, True), (2, 1, 1, True), (3, 2, 2, True)], 1, id="no outage"),
+        pytest.param([(1, 0, 0, True), (2, 1, 5, True), (3, 2, 5, True)], 5, id="puts that wait"),
+        pytest.param([(1, 0, 0, True), (2, 1, 1, False), (3, 2, 2, True)], 2, id="a refusal"),
+        pytest.param([(1, 0, 0, True), (2, 1, 6, False)], 6, id="an outage that has not ended"),
+        pytest.param([(1, 0, 0, True), (1, 60, 60, True), (2, 61, 61, True)], 1, id="a writer that was off"),
+    ],
+)
+def test_an_outage_is_the_longest_time_without_an_acknowledged_write(evaluate, puts, seconds):
+    records = [
+        {"kind": "request", "writer": True, "value": str(value), "ok": ok}
+        | {"time": 1000 * answered, "tookMs": 1000 * (answered - sent)}
+        for value, sent, answered, ok in puts
+    ]
+    assert evaluate("story.outageWords(history)", records).endswith(f" was {seconds}.0 s")
+
+
+@pytest.mark.parametrize(
+    ("absence", "asked", "advised"),
+    [
+        ("closed", "restart", "start"),
+        ("closed", "resume", "start"),
+        ("silent", "restart", "unpause"),
+        ("silent", "resume", "unpause"),
+        ("", "restart", "start"),
+        ("", "resume", "unpause"),
+    ],
+)
+def test_a_member_is_brought_back_by_what_became_of_it(evaluate, absence, asked, advised):
+    lines = f"linesOf([{{ command: '{asked}', member: 'n3' }}], now, cluster)"
+    assert evaluate(lines, [*healthy(), gone("n3", absence)]) == [f"docker compose {advised} n3"]
+
+
+def test_the_strip_names_each_member_only_for_the_command_that_fits(evaluate):
+    records = [*healthy(), gone("n1", "closed"), gone("n2", "silent"), gone("n3", "")]
+    assert evaluate("absence.bringBackWords(now.members, cluster.commands)", records).splitlines()[:2] == [
+        "If stopped: docker compose start n1 n3",
+        "If paused: docker compose unpause n2 n3",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("gap_ms", "lines"), [(5000, []), (15_000, ["start", "unpause view", "up -d --wait"])]
+)
+def test_a_lost_server_is_started_without_a_change_of_the_size(evaluate, gap_ms, lines):
+    advice = evaluate(f"absence.lostServerAdvice(cluster, {gap_ms})")
+    assert [line.removeprefix("docker compose ") for _, line in advice] == lines
+
+
+@pytest.mark.parametrize(("started", "has_restarted"), [(5000, True), (0, False)])
+def test_a_new_viewer_sees_whether_the_members_have_restarted_too(evaluate, started, has_restarted):
+    records = [process(name, 6000, started=started) for name in names(3)]
+    assert evaluate("absence.haveRestartedUnseen(known)", records) == has_restarted
+
+
+@pytest.mark.parametrize(
+    ("size", "down", "wanted", "way"),
+    [
+        (3, [], 4, "-f docker-compose.four.yml up"),
+        (5, [], 4, "-f docker-compose.four.yml up"),
+        (4, [], 3, "docker compose up"),
+        (5, ["n4", "n5"], 3, "docker compose up"),
+        (5, ["n2", "n5"], 3, "docker compose start n2"),
+    ],
+)
+def test_only_the_members_that_stay_must_run_for_a_change_of_the_size(evaluate, size, down, wanted, way):
+    records = [*healthy(size), *(gone(name, "closed") for name in down)]
+    lacking = f"preparation({{ size: {wanted} }}, now, cluster)"
+    (line,) = evaluate(f"{lacking}.lines ?? linesOf({lacking}.actions, now, cluster)", records, size)
+    assert way in line
+
+
+@pytest.mark.parametrize(
+    ("records", "is_early"),
+    [
+        pytest.param([gone("n1", "silent")], True, id="the leader is paused"),
+        pytest.param([gone("n1", "closed"), *succeeded("disconnected")], True, id="it is killed"),
+        pytest.param(
+            [*led_by("n2", 3, GONE_MS - 800, names(3), "transfer"), gone("n1", "closed")],
+            True,
+            id="it hands over",
+        ),
+        pytest.param([gone("n2", "silent")], False, id="a follower is paused"),
+        pytest.param([gone("n1", "silent"), gone("n2", "closed")], False, id="a follower fails too"),
+        pytest.param(
+            [*led_by("n2", 3, 5000, names(3), "transfer"), gone("n1", "closed")], False, id="it led long ago"
+        ),
+    ],
+)
+def test_the_action_of_a_step_may_be_done_early(evaluate, records, is_early):
+    screen = "SCREENS.find(({ title }) => title === 'The leader fails')"
+    old = evaluate(
+        f"doneEarly({screen}, now, history, cluster, 0)?.before.leader.name", [*healthy(), *records]
+    )
+    assert old == ("n1" if is_early else None)
