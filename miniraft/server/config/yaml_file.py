@@ -74,7 +74,7 @@ class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
 
     def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
         if kind is not yaml.ScalarNode or not implicit[0]:
-            return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+            return super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call, unused-ignore]
         if value in ("", "~", "null", "Null", "NULL"):
             return f"{_TAG}null"
         return f"{_TAG}merge" if value == "<<" else f"{_TAG}plain"

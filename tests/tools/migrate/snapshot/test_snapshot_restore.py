@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing
+from itertools import pairwise
 
 import pytest
 
@@ -25,6 +26,7 @@ from miniraft.server.server import RunningServer
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.write_ahead_log import open_log
+from miniraft.storage.steps import STEP_BYTES
 from miniraft.storage.store import Bucket
 from miniraft.tools.migrate.restore import RestoreRequest, restore_snapshot
 from tests.etcd_files.bolt.bolt_file import bolt_file
@@ -233,7 +235,9 @@ def test_a_large_snapshot_is_imported_in_many_steps(tmp_path):
     steps = []
     request = RestoreRequest(snapshot=snapshot, data_dir=tmp_path / "data")
     restore_snapshot(request, importing=lambda done, total: steps.append((done, total)))
-    assert len(steps) > 100
+    done = [done_bytes for done_bytes, _ in steps]
+    assert done[-1] > 600 * 100_000
+    assert max(after - before for before, after in pairwise(done)) < STEP_BYTES + 101_000  # one value more
     assert steps == sorted(steps)
     contents = StoreContents(tmp_path / "data" / "member" / "snap" / "db")
     source = StoreContents(tmp_path / "source.db")
