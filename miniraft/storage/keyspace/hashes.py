@@ -72,8 +72,8 @@ class HashWork:
         kind = AmbiguousHash if self._is_ambiguous else RevisionHash
         return kind(self.checksum, self.compact_revision, self.revision)
 
-    def step(self, limit: int) -> bool:
-        """Hashes up to `limit` revisions; returns whether there are more."""
+    def step(self, limit: int, step_bytes: int = STEP_BYTES) -> bool:
+        """Hashes up to `limit` revisions, and about `step_bytes` at most; returns whether there are more."""
         if self._next is None:
             return False
         if self._horizon is None:
@@ -93,7 +93,7 @@ class HashWork:
                     continue
             checksum = extend(extend(checksum, place), pair)
             read_bytes += len(pair)
-            if read_bytes >= STEP_BYTES:
+            if read_bytes >= step_bytes:
                 break
         self.checksum = checksum
         self._next = None if place is None else place + b"\0"

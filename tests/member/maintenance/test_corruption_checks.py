@@ -4,14 +4,16 @@ from collections import deque
 from functools import partial
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import Compacted
 from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.corruption_checks import DataCheck, answer_hash
+from miniraft.member.maintenance.corruption_checks import DataCheck, answer_hash, hash_keyspace
 from miniraft.member.service import Service
+from miniraft.pb.peer_pb2 import HashAnswer
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 
 CHECKS = {
@@ -120,6 +122,21 @@ class Cluster:
                 self.advance()
             self.waiting.popleft().resolve(None)
         return outcomes[0]
+
+
+@pytest.mark.parametrize(("count", "value_bytes"), [(4000, 1), (400, 10_000)])
+def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_bytes):
+    cluster = Cluster(0)
+    cluster.log = []
+    node = cluster.members[1]
+    for number in range(count):
+        put(node.member.keyspace, b"k%d" % number, bytes(value_bytes))
+    node.turns = SimpleNamespace(next=Mock(wraps=cluster.later))
+    own, _ = cluster.run(hash_keyspace(node, 0))
+    own_steps = node.turns.next.call_count
+    answer, _ = cluster.run(answer_hash(node, b""))
+    assert HashAnswer.FromString(answer).hash == own.hash
+    assert node.turns.next.call_count - own_steps > 3 * own_steps
 
 
 @pytest.mark.parametrize("name", CHECKS)
