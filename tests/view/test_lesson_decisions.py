@@ -22,6 +22,7 @@ import { whyWords } from "./election.js";
 import { linesOf } from "./instructions.js";
 import { preparation } from "./preparation.js";
 import { SCREENS } from "./screens.js";
+import { situationOf, wayBack } from "./situation.js";
 const given = JSON.parse(process.argv[2]);
 const history = new History(given.names, 0);
 history.add(given.records);
@@ -157,6 +158,23 @@ def test_an_outage_is_the_longest_time_without_an_acknowledged_write(evaluate, p
 def test_a_member_is_brought_back_by_what_became_of_it(evaluate, absence, asked, advised):
     lines = f"linesOf([{{ command: '{asked}', member: 'n3' }}], now, cluster)"
     assert evaluate(lines, [*healthy(), gone("n3", absence)]) == [f"docker compose {advised} n3"]
+
+
+@pytest.mark.parametrize(
+    ("down", "away", "way"),
+    [
+        (["n1"], [], ["/heal", "restart"]),
+        (["n1", "n3"], ["n1"], ["restart", "/heal"]),
+        (["n1", "n3"], ["n1", "n3"], None),
+    ],
+)
+def test_a_link_is_healed_only_once_a_member_at_its_end_runs(evaluate, down, away, way):
+    cut = {"kind": "cuts", "time": 500, "links": [["n1", "n3"]], "sides": []}
+    records = [*healthy(), cut, *(gone(name, "closed") for name in down)]
+    situation = f"situationOf(given.names, {json.dumps(dict.fromkeys(away, 'kill'))})"
+    assert (
+        evaluate(f"wayBack({situation}, now)?.actions.map((one) => one.post ?? one.command)", records) == way
+    )
 
 
 def test_the_strip_names_each_member_only_for_the_command_that_fits(evaluate):

@@ -167,6 +167,15 @@ function memberWords(members, away) {
   });
 }
 
+/**
+ * Returns the members at the ends of the links that are cut and should not be, or the other way round.
+ * @type {(situation: Situation, now: Moment) => Member[]}
+ */
+function atWrongLinks({ links }, { members, cuts }) {
+  const wrong = [...links, ...cuts.links].filter((link) => isCut(links, link) !== isCut(cuts.links, link));
+  return members.filter(({ name }) => wrong.some((link) => link.includes(name)));
+}
+
 /** @type {(situation: Situation, now: Moment) => WayBack | null} */
 function networkWayBack({ links, sides, awaited }, { cuts }) {
   const change = awaited.find(changesNetwork);
@@ -194,7 +203,13 @@ export function wayBack(situation, now, isWriting = false) {
   const isLeaving = (name) => awaited.some(({ command, member }) => command === "remove" && member === name);
   const staying = now.members.filter(({ name }) => names.includes(name) && !isLeaving(name));
   const differing = staying.filter((member) => runs(member) === Object.hasOwn(away, member.name));
-  const network = networkWayBack(situation, now);
+  // Only a member that runs can be told to change a link. One between two members that stay away does not matter.
+  const ends = atWrongLinks(situation, now);
+  const canBeTold = ends.some(runs);
+  const matters = canBeTold || ends.some(({ name }) => !Object.hasOwn(away, name));
+  const network = matters ? networkWayBack(situation, now) : null;
+  const rewiring = network?.actions ?? [];
+  const starts = differing.filter((member) => !runs(member)).map(bringBack);
   const lacksWriter = situation.isWriting && !isWriting;
   const words = [
     ...memberWords(differing, away),
@@ -203,8 +218,7 @@ export function wayBack(situation, now, isWriting = false) {
   ];
   const actions = [
     ...differing.filter(runs).map(({ name }) => ({ command: away[name], member: name })),
-    ...(network?.actions ?? []),
-    ...differing.filter((member) => !runs(member)).map(bringBack),
+    ...(canBeTold ? [...rewiring, ...starts] : [...starts, ...rewiring]),
     // A loop in a terminal would not turn the page's writer on, so this action has no line.
     ...(lacksWriter ? [{ write: true, line: "" }] : []),
   ];
