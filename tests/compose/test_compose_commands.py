@@ -1,5 +1,6 @@
 """The commands that docker-compose.yml runs, without Docker."""
 
+import asyncio
 import fcntl
 import shutil
 import socket
@@ -16,9 +17,12 @@ from miniraft.client.transport import sockets
 from miniraft.compose import health, size
 from miniraft.compose.certificates import issue
 from miniraft.learn.lab.programs import TESTED_VERSION
+from miniraft.server.server import RunningServer
 from miniraft.testing import Etcd
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.servers import single_config
+from tests.support.waiting import eventually
 
 THREE = {"n1", "n2", "n3"}
 
@@ -100,6 +104,27 @@ def test_the_size_check_does_not_wait_for_a_member_that_was_only_added():
     with Etcd("--name=n1") as etcd:
         etcd.client.cluster.add(["unix://n4:2380"], learner=True)
         assert size.read_member_lists([etcd.url]) == [{"n1"}]
+
+
+@pytest.mark.slow
+def test_the_size_check_heals_a_member_that_has_had_no_leader_since_its_start(tmp_path, monkeypatch):
+    monkeypatch.setattr(size, "TIMEOUT_SECONDS", 5)  # such a member never gives its list
+    own, absent = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    flags = {"listen_peer_urls": (own,), "initial_advertise_peer_urls": (own,), "allow_partitions": True}
+    config = single_config(tmp_path, name="n1", initial_cluster=f"n1={own},n2={absent}", **flags)
+
+    async def scenario():
+        server = RunningServer(config)
+        await server.prepare()
+        try:
+            server.node.service.cut([2])
+            assert server.node.service.cut_off
+            assert await asyncio.to_thread(size.read_member_lists, server.client_urls) == [None]
+            await eventually(lambda: not server.node.service.cut_off, "the links are restored")
+        finally:
+            await server.stop()
+
+    asyncio.run(scenario())
 
 
 def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members():
