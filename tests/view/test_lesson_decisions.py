@@ -177,6 +177,20 @@ def test_a_link_is_healed_only_once_a_member_at_its_end_runs(evaluate, down, awa
     )
 
 
+def test_a_wrong_split_is_not_called_a_step_that_needs_no_split(evaluate):
+    cut = {"kind": "cuts", "time": 500, "links": [["n1", "n3"], ["n2", "n3"]], "sides": []}
+    split = {"post": "/partition", "body": {"groups": [["n1"], ["n2", "n3"]]}}
+    situation = f"{{...situationOf(given.names), awaited: [{json.dumps(split)}]}}"
+    words = evaluate(f"wayBack({situation}, now).words", [*healthy(), cut])
+    assert words == "The network is cut in another way than this step asks for. Heal it first."
+
+
+def test_a_step_that_kills_members_says_that_they_must_run_at_its_beginning(evaluate):
+    records = [*healthy(), gone("n1", "closed"), gone("n2", "closed")]
+    words = evaluate("preparation({}, now, cluster).words", records)
+    assert words.endswith("needs them running. It has to begin with all members running.")
+
+
 def test_the_strip_names_each_member_only_for_the_command_that_fits(evaluate):
     records = [*healthy(), gone("n1", "closed"), gone("n2", "silent"), gone("n3", "")]
     assert evaluate("absence.bringBackWords(now.members, cluster.commands)", records).splitlines()[:2] == [

@@ -239,7 +239,7 @@ export const majorities = [
         seen: answers("blue"),
       },
       {
-        say: (c) => `Start ${c.leader} again.`,
+        say: (c) => `Bring ${c.leader} back.`,
         run: (c) => [{ command: "restart", member: c.leader }],
         expect: "It follows the new leader.",
         seen: logsAgree,

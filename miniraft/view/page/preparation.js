@@ -94,6 +94,10 @@ export function preparation({ needs = 1, size, down = 0 }, moment, cluster) {
     const reason = `${list(away)} is down too, and can stay down: the other two are a majority.`;
     return { ...lacking, words: `${lacking.words} ${reason}` };
   }
+  // The step may be about to kill one of these, and "needs them running" alone would seem to contradict that.
+  if (lacking?.actions.length && !away.length && members.filter((member) => !runs(member)).length > 1) {
+    return { ...lacking, words: `${lacking.words} It has to begin with all members running.` };
+  }
   if (lacking || !more) return lacking;
   if (!cluster.can.includes(more > 0 ? "add" : "remove")) return { words, actions: [] };
   const leaving = members.slice(wanted).map((member) => member.name);

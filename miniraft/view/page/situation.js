@@ -182,6 +182,9 @@ function networkWayBack({ links, sides, awaited }, { cuts }) {
   // The members report their cuts one after the other.
   const isChanging = change && areAmong(cuts.links, [...links, ...linksBetween(sidesAfter(change))]);
   if (isChanging || areSame(links, cuts.links)) return null;
+  if (!sides.length && change && sidesAfter(change).length) {
+    return { words: "The network is cut in another way than this step asks for. Heal it first.", actions: [HEAL] };
+  }
   if (!sides.length) {
     return { words: "The network is cut, but this step needs all members connected.", actions: [HEAL] };
   }

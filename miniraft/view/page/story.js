@@ -41,7 +41,7 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
       lesson:
         `${name} did not even wait for its timer: the connections of ${old} closed, which miniraft notices at once. ` +
         'etcd always waits for a random timer, which "A paused leader" shows.',
-      unlike: `The connections of ${old} have closed, so it was stopped, not paused.`,
+      unlike: `The connections of ${old} have closed, so it was not paused: its process has ended.`,
     };
   }
   if (why === "transfer") {
@@ -68,7 +68,8 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
     because: after ? `its timer ran out${after} without a leader` : leaderless,
     stations: [`${old} falls silent`, `${name}'s timer runs out${after}`],
     lesson:
-      `${name} heard no more heartbeats, and stood when its timer ran out. Each member has a random timeout, so ` +
+      `${name} heard no more heartbeats, and stood when its timer ran out. A leader that is paused or cut off ` +
+      "closes no connection, so only the timer shows that it is gone. Each member has a random timeout, so " +
       "that usually one of them starts an election before the others. This is plain Raft, as in etcd.",
   };
 }
