@@ -41,7 +41,7 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
       lesson:
         `${name} did not even wait for its timer: the connections of ${old} closed, which miniraft notices at once. ` +
         'etcd always waits for a random timer, which "A paused leader" shows.',
-      unlike: `The connections of ${old} have closed, so it was not paused: its process has ended.`,
+      unlike: `The connections of ${old} have closed, so it has stopped, and is not paused.`,
     };
   }
   if (why === "transfer") {
