@@ -241,6 +241,17 @@ def test_only_the_members_that_stay_must_run_for_a_change_of_the_size(evaluate, 
             id="it hands over",
         ),
         pytest.param([gone("n2", "silent")], False, id="a follower is paused"),
+        pytest.param(
+            [
+                gone("n1", "closed", GONE_MS - 5000),
+                *succeeded("disconnected", GONE_MS - 4990),
+                process("n1", GONE_MS - 3500),
+                *led_by("n2", 3, GONE_MS - 3400, ["n1"]),
+                gone("n1", "closed"),
+            ],
+            False,
+            id="it has just come back as a follower",
+        ),
         pytest.param([gone("n1", "silent"), gone("n2", "closed")], False, id="a follower fails too"),
         pytest.param(
             [*led_by("n2", 3, 5000, names(3), "transfer"), gone("n1", "closed")], False, id="it led long ago"

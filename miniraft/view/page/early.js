@@ -23,6 +23,18 @@ function changeTimes({ members, cuts }, history) {
 }
 
 /**
+ * Returns when a member last came back before a change. What was before that belongs to an earlier failure: a leader
+ * that was killed and started again is a follower when it fails the second time.
+ * @type {(now: Moment, history: History, changedAt: number) => number}
+ */
+function lastReturn({ members }, history, changedAt) {
+  /** @type {{time: number, state: string}[]} */
+  const records = members.flatMap(({ name }) => history.tracks.get(name)?.process ?? []);
+  const returns = records.filter(({ time, state }) => state === "running" && time < changedAt);
+  return Math.max(-Infinity, ...returns.map(({ time }) => time));
+}
+
+/**
  * Goes back to when the cluster was last as the screen needs it. If all that has changed since is what the screen's
  * actions would have changed then, returns that moment and those of the actions that are left. Otherwise returns null.
  * @param {{begins: Begins, run: (now: Moment, cluster: Cluster) => Action[]}} screen
@@ -34,8 +46,9 @@ function changeTimes({ members, cuts }, history) {
  */
 export function doneEarly({ begins, run }, now, history, cluster, since) {
   for (const changedAt of changeTimes(now, history).filter((time) => time > since)) {
+    const earliest = lastReturn(now, history, changedAt);
     /** @type {Moment[]} */
-    const earlier = LEADS_MS.map((leadMs) => history.at(changedAt - leadMs));
+    const earlier = LEADS_MS.map((leadMs) => history.at(Math.max(changedAt - leadMs, earliest)));
     const ready = earlier.filter((moment) => !preparation(begins, moment, cluster));
     for (const before of ready) {
       const actions = run(before, cluster);
