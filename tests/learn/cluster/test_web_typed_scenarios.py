@@ -5,9 +5,10 @@ import re
 
 import pytest
 
+from miniraft.client import Client
 from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
-from tests.support.local_cluster import miniraft
+from tests.support.local_cluster import miniraft, status
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.scenarios import prepare_scenario, type_step
 
@@ -15,8 +16,9 @@ pytestmark = [pytest.mark.programs, pytest.mark.timeout(600)]
 
 TYPED, COMMITTED = "typed in a terminal", r"entry \d+ is committed"
 LEADS, FOLLOWS = r"n\d leads in term", r"follows? n\d"
+LOOP_WRITES = "your loop is writing"
 SCENARIOS = {
-    "Kill the leader": ["your loop is writing", LEADS, FOLLOWS, "without a new write in the logs"],
+    "Kill the leader": [LOOP_WRITES, LEADS, FOLLOWS, "without a new write in the logs"],
     "A paused leader": [LEADS, TYPED, FOLLOWS],
     "Lose the quorum": [COMMITTED, "no leader", TYPED, TYPED, LEADS, COMMITTED, FOLLOWS],
     "A stale serializable read": [COMMITTED, LEADS, COMMITTED, "alone", TYPED, TYPED, FOLLOWS, TYPED],
@@ -59,7 +61,16 @@ def test_a_scenario_is_completed_by_typing(source, title, cluster, page, termina
     prepare_scenario(page, title)
     for index, expected in enumerate(SCENARIOS[title]):
         assert re.search(expected, type_step(page, index, terminal.type))
+        if expected == LOOP_WRITES:
+            wait_for_two_writes(cluster)
     assert page.locator(".steps > li:not(.seen)").count() == 0
+
+
+def wait_for_two_writes(cluster):
+    """An outage is measured between two writes, and the remaining steps can take less than a second."""
+    url = status(cluster.directory)["members"][0]["client_url"]
+    with Client(url, timeout=PATIENCE_SECONDS) as client, client.watch("counter") as writes:
+        assert all(writes.next(timeout=PATIENCE_SECONDS) for _ in range(2))
 
 
 @pytest.mark.parametrize("title", ["Split four members 2 + 2", "Grow from one to three"])
