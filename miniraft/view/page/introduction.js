@@ -199,6 +199,9 @@ export class Introduction {
     clearTimeout(this.#timer);
     const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
     if (isBusy) this.#timer = setTimeout(this.host.changed, REDRAW_MS);
+    // On a phone, the advice that has just been followed may have scrolled the picture away.
+    const isPrepared = !lacking && !typed && this.lacks.textContent;
+    if (isPrepared) queueMicrotask(() => byId("stage")?.scrollIntoView({ block: "nearest" }));
     const isNewResult = visit.seen && !this.seen.textContent;
     setExplained(this.seen, visit.seen);
     // In a microtask, because the picture's caption is drawn later in this frame.
