@@ -81,7 +81,9 @@ def test_the_lock_is_held_until_the_children_of_a_terminated_shell_have_ended(et
 
 
 def test_the_command_can_use_the_terminal(etcd):
-    script = "trap 'exit 7' INT; echo ready; read word </dev/tty; echo got $word; read word </dev/tty"
+    # It waits in a loop, because a shell can miss a signal that arrives just before `read` blocks.
+    script = "trap 'exit 7' INT; echo ready; read word </dev/tty; echo got $word; "
+    script += "for n in $(seq 1200); do sleep 0.1; done"
     words = ("--endpoints", etcd.endpoint, "lock", "terminal", "--", "sh", "-c", script)
     with Terminal(sys.executable, "-m", "etcdctl_py", *words) as terminal:
         terminal.expect("ready")

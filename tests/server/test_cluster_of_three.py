@@ -214,6 +214,8 @@ def test_the_last_snapshot_received_during_an_installation_is_next_and_no_file_i
         async with TestCluster(tmp_path, backend_batch_interval_seconds=0.01) as cluster:
             leader = cluster.servers[await cluster.wait_for_leader()]
             follower = cluster.servers[cluster.followers()[0]]
+            # The leader counts a member that has joined late only from its next tick on.
+            await eventually(lambda: not leader.node.member.raft.barriers, "the leader counts every voter")
             for server in cluster.servers.values():
                 server.node._ticker.stop()  # no elections
             node, receive = follower.node, follower.node.member.receive

@@ -43,9 +43,6 @@ class TestCluster:
     async def __aenter__(self):
         async with asyncio.timeout(PATIENCE_SECONDS):
             await asyncio.gather(*(self.start(name) for name in self.peer_urls))
-        # The leader counts a member that joined late from its next tick on, and some tests stop the ticks.
-        rafts = [server.node.member.raft for server in self.servers.values()]
-        await eventually(lambda: not any(raft.barriers for raft in rafts), "the leader counts every voter")
         return self
 
     async def __aexit__(self, *_):
