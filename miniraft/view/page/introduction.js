@@ -160,6 +160,7 @@ export class Introduction {
     this.#index = index < screens.length ? index : OFFER;
     if (index >= screens.length) return this.host.leave();
     const screen = screens[index];
+    if (index === 0) scrollTo(0, 0); // on a phone, the button that starts it is below the picture
     this.#keep(screen);
     setText(this.title, screen?.title ?? "New to etcd?");
     const offer =
