@@ -61,7 +61,7 @@ class Follower:
             call_peer=cluster.call,
             sleep=cluster.sleep,
             now_ms=lambda: cluster.now_ms,
-            call_later=lambda *_: None,
+            call_later=lambda delay_ms, callback: delay_ms < 1000 and cluster.later().when_done(callback),
             connected_since_ms=lambda _: 0,
             log=self.log,
         )
@@ -137,6 +137,23 @@ def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_byte
     answer, _ = cluster.run(answer_hash(node, b""))
     assert HashAnswer.FromString(answer).hash == own.hash
     assert node.turns.next.call_count - own_steps > 3 * own_steps
+
+
+def test_while_clients_write_each_peer_hashes_only_once():
+    cluster = Cluster(0)
+    cluster.log = []
+    keyspaces = [node.member.keyspace for node in cluster.members.values()]
+
+    def write():
+        for keyspace in keyspaces:
+            put(keyspace, b"k")
+
+    write()
+    cluster.later().when_done(write)
+    host = cluster.members[1].host
+    host.call_peer = Mock(wraps=host.call_peer)
+    assert cluster.run(DataCheck(cluster.members[1]).compare_data()) == (True, None)
+    assert sorted(call.args[0] for call in host.call_peer.call_args_list) == [2, 3]
 
 
 @pytest.mark.parametrize("name", CHECKS)
