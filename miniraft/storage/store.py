@@ -19,9 +19,12 @@ from typing import TYPE_CHECKING, Protocol
 
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.procedures import RESCUE
+from miniraft.storage.runs import in_runs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from miniraft.storage.runs import Run
 
 MAX_KEY_BYTES = 511  # LMDB's limit; keys chosen by users are validated before they reach the store
 
@@ -146,6 +149,13 @@ class Store(Protocol):
 
         Writes and commits invalidate the iterator: consume it first, or scan again from the last key seen.
         """
+
+    def scan_runs(self, bucket: Bucket, start: bytes = b"", end: bytes | None = None) -> Iterator[Run]:
+        """Yields the pairs of `scan` in runs, which is faster for a reader that needs them all.
+
+        A run has at least one pair and at most RUN_PAIRS. Runs of large values have fewer.
+        """
+        return in_runs(self.scan(bucket, start, end))
 
     def pending_operations(self) -> int:
         """Returns the number of writes that are not part of a finished or running commit."""

@@ -2,6 +2,7 @@
 
 from sortedcontainers import SortedDict
 
+from miniraft.storage.runs import in_runs
 from miniraft.storage.store import Bucket, StoreDamaged
 
 
@@ -52,6 +53,9 @@ class DictStore:
         values = self.buckets[bucket]
         for key in values.irange(start, end, inclusive=(True, False)):
             yield key, values[key]
+
+    def scan_runs(self, bucket, start=b"", end=None):
+        return in_runs(self.scan(bucket, start, end))
 
     def pending_operations(self):
         return 0

@@ -2,7 +2,8 @@
 
 import sys
 
-from miniraft.storage.keyspace import earlier_keys, pairs
+from miniraft.storage import runs
+from miniraft.storage.keyspace import earlier_keys
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 
 
@@ -12,7 +13,7 @@ def shorten_steps(monkeypatch, keys):
         if name.startswith("miniraft.") and "STEP_KEYS" in vars(module):
             monkeypatch.setattr(module, "STEP_KEYS", keys)
     monkeypatch.setattr(earlier_keys, "_SEGMENT_CHANGES", keys + 1)
-    monkeypatch.setattr(pairs, "_RESTORED_AT_ONCE", keys)  # must fit into a segment
+    monkeypatch.setattr(runs, "RUN_PAIRS", keys)  # must fit into a segment
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "kept_changes", 4 * keys)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 4 * keys)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "steps_at_once", 2)

@@ -32,6 +32,7 @@ from lz4.block import LZ4BlockError, compress, decompress
 
 from miniraft.datadir.keyspace.leaves import PAGE_HEADER_BYTES, largest_value_bytes
 from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
+from miniraft.storage.runs import RUN_BYTES, concatenate
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -54,7 +55,6 @@ SMALLEST_BYTES: Final = 1330
 _COMPRESSION_GAIN = 8  # compression must save this part of a value: an eighth
 _ROUNDING_LOSS = 32  # and rounding to pages may waste this part
 _LONG_KEY_BYTES = 512
-_RUN_BYTES = 256 << 10
 
 
 class PackedValues:
@@ -107,7 +107,7 @@ class PackedValues:
             return
         first = run_bytes = 0
         for position in positions:
-            if run_bytes >= _RUN_BYTES:
+            if run_bytes >= RUN_BYTES:
                 yield _as_run(keys[first:position], stored[first:position])
                 stored[first:position] = [b""] * (position - first)  # frees them
                 first, run_bytes = position, 0
@@ -231,7 +231,7 @@ def _has_long_key(pair: bytes) -> bool:
 
 
 def _as_run(keys: list[bytes], stored: list[bytes]) -> CheckedRun:
-    return keys, stored, b"".join(chain.from_iterable(zip(keys, stored, strict=True)))
+    return keys, stored, concatenate(keys, stored)
 
 
 def _wrong_checksum(key: bytes) -> lmdb.Error:

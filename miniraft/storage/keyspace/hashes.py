@@ -6,14 +6,16 @@ with the same compactions can be compared without computing new hashes.
 
 from __future__ import annotations
 
-from itertools import islice
+from bisect import bisect_left
+from itertools import compress
 from typing import TYPE_CHECKING, NamedTuple
 
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
-from miniraft.storage.keyspace.encoding import is_tombstone, key_of, revision_key
-from miniraft.storage.keyspace.key_index import PLACE, KeyCursor
+from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, revision_key
+from miniraft.storage.keyspace.key_index import KeyCursor
+from miniraft.storage.runs import concatenate
 from miniraft.storage.steps import STEP_BYTES
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
@@ -79,25 +81,21 @@ class HashWork:
         if self._horizon is None:
             self._find_horizon()
             return True
-        pairs = self._pairs
         compacted = revision_key(self.compact_revision + 1)
-        horizon = self._horizon
-        checksum = self.checksum
-        place = None
-        read_bytes = 0
-        revisions = pairs.store.scan(Bucket.KEY, self._next, revision_key(self.revision + 1))
-        for place, pair in islice(revisions, limit):
-            if place < compacted:
-                entry = pairs.index.find(key_of(pair), horizon)
-                if entry is None or entry[PLACE] != place:
-                    continue
-            checksum = extend(extend(checksum, place), pair)
-            read_bytes += len(pair)
-            if read_bytes >= step_bytes:
-                break
-        self.checksum = checksum
-        self._next = None if place is None else place + b"\0"
-        return self._next is not None
+        runs = self._pairs.store.scan_runs(Bucket.KEY, self._next, revision_key(self.revision + 1))
+        for places, pairs in runs:
+            del places[limit:], pairs[limit:]
+            self._next = places[-1] + b"\0"
+            limit -= len(places)
+            step_bytes -= sum(map(len, pairs))
+            if count := bisect_left(places, compacted):
+                is_pair = self._pairs.index.are_pairs(keys_of(pairs[:count]), places[:count], self._horizon)
+                places[:count], pairs[:count] = compress(places, is_pair), compress(pairs, is_pair)
+            self.checksum = extend(self.checksum, concatenate(places, pairs))
+            if limit <= 0 or step_bytes <= 0:
+                return True
+        self._next = None
+        return False
 
     def _find_horizon(self) -> None:
         try:

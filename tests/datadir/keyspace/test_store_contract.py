@@ -347,6 +347,9 @@ class StoreMachine(RuleBasedStateMachine):
             if where == bucket and start <= key and (end is None or key < end)
         )
         assert list(self.store.scan(bucket, start, end)) == expected
+        runs = [list(zip(*run, strict=True)) for run in self.store.scan_runs(bucket, start, end)]
+        assert all(runs)
+        assert [pair for run in runs for pair in run] == expected
 
     @rule()
     def begin_commit(self):
