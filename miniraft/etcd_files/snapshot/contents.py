@@ -114,6 +114,14 @@ def applied_index(contents: Contents) -> int:
     return int.from_bytes(value_of(contents, b"meta", APPLIED_INDEX_KEY) or b"", "big")
 
 
+def compact_revision(contents: Contents) -> int:
+    """Returns the revision of the last compaction that has begun, or 0 if there has been none."""
+    from miniraft.storage.keyspace.encoding import main_of
+    from miniraft.storage.keyspace.keyspace import SCHEDULED_COMPACTION_KEY
+
+    return main_of(value_of(contents, b"meta", SCHEDULED_COMPACTION_KEY) or b"")
+
+
 def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
     """Checks that these sorted keys of the bucket `key` are valid revisions. Raises SnapshotError."""
     from miniraft.storage.keyspace.encoding import main_of, revision_key, tombstone_key

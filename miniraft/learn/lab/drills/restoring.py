@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.learn.lab.drills.pod import data_inode
 from miniraft.learn.lab.drills.site import NODE_DIRECTORIES
-from miniraft.learn.lab.drills.stored import records_in
+from miniraft.learn.lab.drills.stored import history_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,7 +40,7 @@ def how_to_restore(drill: Drill, is_wanted: Callable[[Records], bool], snapshot:
     found = sorted(site.directory.rglob("member/snap"))
     directories = [path.parent.parent for path in found if not path.is_relative_to(site.private)]
     for directory in directories:
-        if directory != used and is_wanted(records_in(directory)):
+        if directory != used and is_wanted(history_in(directory).records):
             return (
                 f"etcd uses {site.short(used)}, not {site.short(directory)}. What decides is the hostPath of "
                 f"the volume that is mounted at --data-dir: set it to {_host_path(node, directory)}"

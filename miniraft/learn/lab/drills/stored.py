@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from google.protobuf.message import DecodeError
 
 from miniraft.etcd_files.bolt.pages import BoltError
-from miniraft.etcd_files.snapshot.contents import SnapshotError, open_contents
+from miniraft.etcd_files.snapshot.contents import SnapshotError, compact_revision, open_contents
 from miniraft.pb.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
@@ -20,21 +20,33 @@ READ_ERRORS = (OSError, BoltError, SnapshotError, DecodeError)
 Records = dict[bytes, KeyValue]  # by key
 
 
-def latest_records(contents: Contents) -> Records:
-    """Returns the last record of each key that has not been deleted. Raises one of READ_ERRORS."""
-    history = (KeyValue.FromString(value) for _, values in contents.runs(b"key") for value in values)
-    latest = {record.key: record for record in history}
+class History(NamedTuple):
+    """What a snapshot or a stopped member has stored."""
+
+    records: Records  # the last one of each key that has not been deleted
+    puts: set[tuple[bytes, int]]  # the key and revision of each put that it still has
+    compact_revision: int
+
+
+def history_of(contents: Contents) -> History:
+    """Reads all stored revisions. Raises one of READ_ERRORS."""
+    written = [KeyValue.FromString(value) for _, values in contents.runs(b"key") for value in values]
+    latest = {record.key: record for record in written}
     # The record of a deletion has nothing but its key.
-    return {key: record for key, record in latest.items() if record.version}
+    return History(
+        records={key: record for key, record in latest.items() if record.version},
+        puts={(record.key, record.mod_revision) for record in written if record.version},
+        compact_revision=compact_revision(contents),
+    )
 
 
-def records_in(directory: Path) -> Records:
-    """Returns the keys in a data directory. There are none if it is missing, damaged or in use."""
+def history_in(directory: Path) -> History:
+    """Reads a data directory. The history is empty if the directory is missing, damaged or in use."""
     try:
         with open_contents(directory) as contents:
-            return latest_records(contents)
+            return history_of(contents)
     except READ_ERRORS:
-        return {}
+        return History({}, set(), 0)
 
 
 class Losses(NamedTuple):
@@ -45,18 +57,19 @@ class Losses(NamedTuple):
     revived: list[bytes]  # the original has deleted them
 
 
-def losses(original: Records, copy: Mapping[bytes, tuple[bytes, int]]) -> Losses:
+def losses(original: History, copy: Mapping[bytes, tuple[bytes, int]]) -> Losses:
     """Compares a stopped member's keys with a copy that has run on, given as values and their revisions.
 
-    What the copy has written since is no loss, and has a higher revision. Say the original ends at revision
-    50. A key of revision 40 that only the copy has was deleted after the snapshot; one of revision 60 is new.
+    What the copy has written since is no loss. Its revision alone does not show that, because both sides may
+    have counted on from the snapshot's. Say that only the copy has a key, with revision 40. If the original
+    put that key at revision 40 too, it has deleted the key after the snapshot. If it did not, the key is new.
+    Where the original has compacted revision 40, the key counts as deleted.
     """
-    last_revision = max(record.mod_revision for record in original.values())
-    found = Losses(sorted(original.keys() - copy.keys()), [], [])
+    found = Losses(sorted(original.records.keys() - copy.keys()), [], [])
     for key, (value, revision) in sorted(copy.items()):
-        record = original.get(key)
+        record = original.records.get(key)
         if record is None:
-            if revision <= last_revision:
+            if (key, revision) in original.puts or revision <= original.compact_revision:
                 found.revived.append(key)
         elif revision < record.mod_revision and value != record.value:
             found.outdated.append(key)

@@ -9,7 +9,7 @@ from miniraft.common.progress import no_progress
 from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.learn.lab.drills.drill import BACKUP, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
-from miniraft.learn.lab.drills.stored import READ_ERRORS, latest_records
+from miniraft.learn.lab.drills.stored import READ_ERRORS, history_of
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -81,4 +81,4 @@ def _pairs(file: Path) -> dict[bytes, bytes]:
     """Returns the keys and values of a whole snapshot. Raises one of READ_ERRORS."""
     with closing(BoltContents(file)) as contents:
         contents.verify_hash(no_progress)
-        return {key: record.value for key, record in latest_records(contents).items()}
+        return {key: record.value for key, record in history_of(contents).records.items()}

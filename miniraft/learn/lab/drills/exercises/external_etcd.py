@@ -13,10 +13,10 @@ from miniraft.learn.lab.drills.judge import Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
 from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER
-from miniraft.learn.lab.drills.stored import losses, records_in
+from miniraft.learn.lab.drills.stored import history_in, losses
 
 if TYPE_CHECKING:
-    from miniraft.learn.lab.drills.stored import Records
+    from miniraft.learn.lab.drills.stored import History
 
 TEMPLATE = "root/etcd.yaml"
 _SECRETS = "namespaces/default/secrets"
@@ -177,12 +177,13 @@ class ExternalEtcd(Drill):
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.expect_controllers_unharmed()
         achieved = "The API server uses all three hosts, which are one cluster."
-        if not (left_behind := records_in(self.cp1.data)):
+        left_behind = history_in(self.cp1.data)
+        if not left_behind.records:
             return f"{achieved} cp1's data directory cannot be read, so the objects were not compared."
         self._expect_moved(left_behind)
         return f"{achieved} They have every object that cp1 had, with its last change."
 
-    def _expect_moved(self, left_behind: Records) -> None:
+    def _expect_moved(self, left_behind: History) -> None:
         """Raises Unsolved if the hosts lack an object, a change or a deletion that cp1 had."""
         moved = self.judge.client(self.nodes[1]).get_range(prefix("/registry/"))
         lost = losses(left_behind, {pair.key: (pair.value, pair.mod_revision) for pair in moved})
