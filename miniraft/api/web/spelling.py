@@ -47,7 +47,8 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
 
 def _lookalike(name: str, descriptor: Descriptor) -> FieldDescriptor | None:
     """Returns the known field that an unknown name resembles, or None."""
-    if len(name) > _MAX_NAME_LENGTH:
+    # A client may send the response of a campaign back to resign, and its `header` resembles `leader`.
+    if name == "header" or len(name) > _MAX_NAME_LENGTH:
         return None
     fields = {_letters(field.name): field for field in descriptor.fields}
     matches = get_close_matches(_letters(name), fields, n=1, cutoff=_MIN_SIMILARITY)

@@ -78,6 +78,13 @@ def test_unknown_fields_that_change_no_meaning_are_ignored(api, extra):
     assert api.post("/v3/kv/put", PUT | extra).status == 200
 
 
+def test_the_response_of_a_campaign_can_be_sent_back_to_resign(api):
+    lease = api.post("/v3/lease/grant", {"TTL": 60}).json["ID"]
+    campaign = api.post("/v3/election/campaign", {"name": KEY, "lease": lease}).json
+    assert api.post("/v3/election/resign", campaign).status == 200
+    assert "no leader" in api.post("/v3/election/leader", {"name": KEY}).json["message"]
+
+
 def test_a_read_may_have_a_misspelt_field(api):
     assert api.post("/v3/kv/range", {"key": KEY, "limits": 1}).status == 200
 
