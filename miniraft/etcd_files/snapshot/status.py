@@ -13,6 +13,7 @@ from miniraft.etcd_files.versions import STORAGE_VERSION_KEY
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
+from miniraft.storage.runs import concatenate
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> S
     for bucket, runs in contents.walk():
         checksum = extend(checksum, bucket)
         for keys, values in runs:
-            joined = b"".join([part for pair in zip(keys, values, strict=True) for part in pair])
+            joined = concatenate(keys, values)
             checksum = extend(checksum, joined)
             if keys and bucket == _KEY_BUCKET:
                 check_revisions(contents.path, keys)
@@ -61,6 +62,7 @@ def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> S
                     raise SnapshotError(f"{contents.path}: a value in bucket key is damaged") from None
             done_bytes += len(joined)
             progress(min(done_bytes, total_bytes), total_bytes)
+    live_keys.discard(b"")  # the empty pair that marks a bumped revision
     return SnapshotStatus(checksum, revision, len(live_keys), total_bytes, version)
 
 

@@ -96,6 +96,13 @@ def test_default_data_dir_is_named_after_the_member(tmp_path, monkeypatch):
     assert (tmp_path / "default.etcd" / "member" / "format").exists()
 
 
+def test_status_does_not_count_the_mark_of_a_bumped_revision_as_a_key(tmp_path):
+    pairs = [(revision_key(2), KeyValue(key=b"a").SerializeToString()), (revision_key(1000), b"")]
+    (tmp_path / "db").write_bytes(bolt_file({b"key": pairs}))
+    status = json.loads(run("snapshot", "status", tmp_path / "db", "-w", "json")[1])
+    assert (status["revision"], status["totalKey"]) == (1000, 1)
+
+
 def test_status_shows_a_storage_version_and_counts_live_keys_of_any_file(tmp_path):
     """Like etcdutl 3.6 and later."""
     pairs = [
