@@ -23,6 +23,7 @@ _SECRETS = "namespaces/default/secrets"
 # What Kubernetes creates, updates and deletes by itself, so that the learner cannot lose it
 _AUTOMATIC = re.compile(
     rb"/registry/((events|leases|masterleases|peerserverleases|minions)/|pods/kube-system/.*-cp1$"
+    rb"|clusterroles/(admin|edit|view)$|servicecidrs/kubernetes$"
     rb"|configmaps/.*/kube-root-ca\.crt$|serviceaccounts/(kube-system/|.*/default$))"
 )
 _MAX_NAMED_KEYS = 5
