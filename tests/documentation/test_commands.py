@@ -108,6 +108,7 @@ def test_the_readme(clone, shell):
         "docs/operating/doctor.md",
         "docs/operating/du.md",
         "docs/learning/drills.md",
+        "tests/documentation/exercises/restore_drill.md",
     ],
 )
 def test_a_whole_page(clone, page):

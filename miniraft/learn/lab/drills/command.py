@@ -48,6 +48,14 @@ def command(context: click.Context) -> None:
     """Practise repairing and extending a real local control plane. Without a command, lists the drills.
 
     Each is marked with its topic in the curriculum of the CKA exam.
+
+    An emulated kubelet starts each manifest's program with its flags and volumes, restarts it on a change or
+    exit, and stops it when the file is removed or invalid. It reads YAML as Kubernetes does: for example, it
+    accepts aliases and a tab after a value, and ignores a second document.
+
+    A manifest can start only etcd or one of the three components, on loopback and with paths in the drill's
+    directory. `env`, `subPath`, and flags that read further settings or reach other hosts are refused;
+    `miniraft drill status` lists them. `readOnly` is refused for etcd, and has no effect for the others.
     """
     if context.invoked_subcommand is None:
         from miniraft.learn.lab.drills.drill import all_drills
@@ -67,7 +75,7 @@ def command(context: click.Context) -> None:
     "--base-port",
     type=int,
     help="First of the consecutive ports, at most 20.  [default: 2379, and 6443 for the API server, if those "
-    "are free]",
+    "are free; otherwise 13379 or above]",
 )
 @click.option(
     "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: chosen at random]"
@@ -76,7 +84,20 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
     """Prepare a drill and print its task.
 
     This deletes all that the last drill left in the directory. The cluster runs in the background until
-    `stop`, or until two hours have passed without a `check` or `status`.
+    `stop`, or until two hours have passed without a `check` or `status`. It also stops when you delete its
+    directory, and a `miniraft open` that you have started in the drill's terminal ends with it.
+
+    Spoilers: these drills have the following causes.
+
+    api-server: address, authority, client-certificate, expired-certificate.
+
+    scheduling: scheduler-command, scheduler-image, scheduler-kubeconfig, controller-manager-flag,
+    controller-manager-volume, controller-manager-yaml.
+
+    join-nodes: old-member, old-cluster. An earlier attempt has left a member in etcd, or another cluster's
+    certificates and data on a node.
+
+    external-etcd: own-authority, old-data. The new hosts have their own CA, or old data.
     """
     from miniraft.learn.lab.drills.session import begin
 
@@ -137,6 +158,34 @@ def env(site: Site) -> None:
     They keep etcdctl and kubectl away from your other clusters, and provide etcdctl and etcdutl if you
     have none. Until you close the terminal, /etc/kubernetes and the like mean the node's directories there,
     and k, crictl, journalctl, systemctl, kubeadm, ssh and sudo are the drill's.
+
+    A path below /etc/kubernetes, /var/lib, /var/log or /opt/backup, or /opt/NAME.db, maps to the node's
+    directory for cd, ls, cat, grep, sed, cp, mv, rm, vi, nano, openssl, kubectl, etcdctl and the like, and
+    for any program after sudo. Tab completion, redirections and scripts use your own machine's files.
+
+    `sudo` runs the command as you.
+
+    `ssh cp2` switches paths and emulated commands to cp2. It is the same shell, so there is no `exit`. On a
+    node that has a manifest to begin from, /root maps to the node's directory too. No other host is reached,
+    and cp replaces scp.
+
+    `k` and `kubectl` are your kubectl, with the drill's admin.conf. Pods named after a node controlplane or
+    master, such as etcd-master, mean those of your node.
+
+    `kubectl exec -n kube-system etcd-cp1 -- ...` runs etcdctl, etcdutl or sh as in etcd's pod, with
+    miniraft's tools. Paths map to the pod's volumes, so a snapshot saved elsewhere does not reach the node.
+
+    `etcdctl` and `etcdutl` are etcd's if you have them, and otherwise miniraft's. The default endpoint and
+    127.0.0.1:2379 mean cp1's, and you supply the credentials.
+
+    `crictl` emulates ps, pods, images, logs, exec, stop and rm. It keeps the logs of a pod's last five
+    containers.
+
+    `journalctl` and `systemctl` are emulated for the units kubelet and haproxy: the log, status and restart.
+
+    `kubeadm` emulates `certs check-expiration` and `certs renew`, without the kubeconfigs' certificates.
+
+    For anything else, an emulated command lists what it supports.
     """
     click.echo(f"unset {_STALE_VARIABLES} {NODE_VARIABLE}")
     click.echo(f'export PATH="$PATH":{shlex.quote(str(site.tools))}')
