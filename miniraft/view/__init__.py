@@ -11,4 +11,20 @@ thread, a bounded amount for each request.
 In the web UI, the introduction is data (`screens.js`). Each step lists the marks that the picture draws, and
 the legend has just those (`lesson.js`). The values beside the members are read from each member's own data
 (`copies.js`), and the slow election is played from their records (`slow-election.js`).
+
+What the web UI shows, beyond its legends:
+
+- Green, amber and red mean that the cluster can lose a member, can lose none, or takes no puts.
+- For a minute after an election, the sentence above the members says why the leader campaigned, and who voted
+  for it.
+- For a minute after a write, the line under the members has its path and age. A successful write is hidden
+  while puts fail.
+- In "Logs compared", the colour is the write's term. `del range` deletes several keys, from the one shown, as
+  `del --prefix` does.
+- The timeline has the roles, the partitions and the writes of all clients.
+
+A scenario keeps its place after a reload. If the learner stops the wrong member or cuts the wrong link, the
+step says what differs, and shows the command that leads back. If a slip cannot be taken back, as when a
+member has caught up on a write that it was meant to miss, the scenario asks to begin again. The page cannot
+see a get or a refused put in a terminal, so such a step also has the button "I typed it".
 """
