@@ -27,6 +27,7 @@ PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "d
 FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade")
 BY_HAND = "Three members with TLS"
 MIGRATION = "tests/documentation/before_migration/one_member.md"
+RESTORE_BY_HAND = "tests/documentation/exercises/restore_by_hand.md"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -101,6 +102,7 @@ def test_the_readme(clone, shell):
     [
         "docs/learning/first-cluster.md",
         "docs/learning/guide.md",
+        RESTORE_BY_HAND,
         "docs/reference/json-api.md",
         "docs/operating/monitoring.md",
         MIGRATION,
@@ -136,11 +138,8 @@ def test_three_members_by_hand_as_reached_from_the_readme(clone, tmp_path):
 
 
 def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
-    page = tmp_path / "guide.md"
-    guide = (ROOT / "docs" / "learning" / "guide.md").read_text()
-    # The section begins by ending the watch of an earlier one, which does not run here.
-    guide = guide.replace("<!-- `put greeting` after Ctrl-C -->", "")
-    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", guide))
+    page = tmp_path / "page.md"
+    page.write_text(re.sub(r"(etcd[cu]tl)-py", r"\1", (ROOT / RESTORE_BY_HAND).read_text()))
     run_page(clone, page, "Backup and restore")
 
 
