@@ -6,6 +6,9 @@ The directory has the web UI of `view/`, with some files replaced by those in `p
 --pyodide names another build of Pyodide: the directory that has its pyodide.mjs, which is copied, or the URL
 of such a directory on a web server that allows other origins. wasmsh's package is then not needed, but the
 playground takes longer to start, because it has no snapshot of Python's memory.
+
+If Node.js is installed, the build includes a Python memory snapshot for faster startup. The last three
+snapshots are kept in ~/.cache/miniraft/playground.
 """
 
 from __future__ import annotations
