@@ -157,6 +157,16 @@ def test_a_ca_is_extended_as_the_docstring_of_certs_says(clone, tmp_path):
     run_page(clone, page)
 
 
+def test_a_killed_leader_is_started_without_its_name(clone, tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text(
+        '```sh\nmake cluster\neval "$(.venv/bin/miniraft cluster env)"\n```\n\n```console\n'
+        "$ miniraft cluster kill leader\nn1 killed: kill -9 54\n"
+        "$ miniraft cluster start\nn1 started: pid 107\n```\n"
+    )
+    run_page(clone, page)
+
+
 def test_the_gateway_forwards_a_write(clone, tmp_path):
     page = (ROOT / "docs/reference/networking.md").read_text()
     (gateway,) = (block.text for block in blocks(page) if block.section == "Gateway")
