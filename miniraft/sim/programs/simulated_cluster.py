@@ -149,6 +149,8 @@ class SimulatedEtcd:
     For a call without a `timeout`, that is after two virtual minutes, plus the longest TTL of up to a day
     that has been granted. A call with a `timeout` waits for that long. While the process has another thread,
     which may still cause the event, any call may wait for the whole day.
+
+    With leases of many hours, that can take minutes of real time, so pass such calls a `timeout`.
     """
 
     def __init__(self, nodes: int = 1, *, seed: int = 1) -> None:
