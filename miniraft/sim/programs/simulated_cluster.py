@@ -87,7 +87,8 @@ def simulate(
     with a note on how to replay the run. The program may wait for its clients and for asyncio, but not for
     sockets or threads.
 
-    After `timeout` virtual seconds, raises a TimeoutError that shows where the program is waiting.
+    After `timeout` virtual seconds, by default 600, raises a TimeoutError that shows where the program is
+    waiting.
     """
     options = (("nodes", nodes, 3), ("timeout", timeout, _TIMEOUT_SECONDS))
     name = getattr(program, "__name__", program)  # a partial has none
