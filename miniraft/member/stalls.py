@@ -2,6 +2,23 @@
 
 A part that holds something back calls `Stalls.note` for as long as it does. `note_stalls` does so for Raft,
 which reports nothing by itself. A text names no duration, so that it stays the same while its cause lasts.
+
+A refusal is logged at once, and a wait when it has lasted two election timeouts. The log's field `cause` has
+one of these values. The status leaves out those of the last three items, where the member is only busy.
+
+- `no-majority-acknowledges`: The leader cannot commit. The text says what each follower waits for.
+- `entries-do-not-arrive`: Only heartbeats get through to this follower, or from it. If only a minority has
+  that problem, the leader stays, and their clients must use another member.
+- `forwarded-writes-time-out`, `lease-requests-fail`: This follower has a leader, but its requests to it time
+  out. A proxy between members must pass on gRPC metadata.
+- `wal-sync-stalled`: A sync of the WAL does not end. A leader transfers its leadership if the others can
+  commit.
+- `keyspace-commit-stalled`: More than 16 MiB wait for a commit of the keyspace. A follower accepts only 8 to
+  16 MiB more in each election timeout. At 512 MiB the member stops.
+- `long-apply`: A long write is being applied.
+- `too-much-uncommitted`: The leader has nearly 256 MiB of uncommitted entries, and further writes wait.
+- `too-much-pending`, `too-much-unstored`, `too-much-unapplied`: Writes fail with `too many requests`: 256 MiB
+  are unanswered, 256 MiB wait for the keyspace's disk, or 5,000 entries are not applied.
 """
 
 from __future__ import annotations

@@ -15,6 +15,10 @@ every member that counts its vote can refuse another directory.
 
 As a rule, the only new voter among two or four need not catch up either, because each majority then has
 another member with every write.
+
+If an old voter is removed before the new one is ready, or many are added with --strict-reconfig-check=false,
+the old voters may be no majority. All voters together can still accept the new ones, but not while a further
+change is pending, so the cluster may then wait until an operator forces a new one.
 """
 
 from __future__ import annotations
