@@ -11,4 +11,8 @@ imports only those below it in this list:
     network/    listeners, connections and the garbage that they leave, name lookups
     tls/        certificates and handshakes
     reporting/  the log of the process
+
+After a burst, a member on glibc returns the freed memory to the system within seconds.
+`miniraft.testing.Etcd` runs in a user's process, and leaves its heap, garbage collector, signals and limits
+alone.
 """

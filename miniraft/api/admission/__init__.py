@@ -25,4 +25,11 @@ These limits remain. After a stall, a large write that is close to its deadline 
 could have finished. Entries are applied in order, so a long write delays the later ones of every client. A
 read-only transaction waits behind the queued writes of its connection. Events for existing watches are not
 shared out, but batched. Ending 100,000 calls of a lost connection blocks a member for about a second.
+
+What a client sees of this:
+
+- Connections get equal shares of CPU time and of writes. A program with many connections gets many shares.
+- Urgent calls do not queue behind others, even on the same connection: lease renewals and revocations,
+  compaction, status, alarms, membership changes, `move-leader`, health checks and `/metrics`.
+- A request that is still queued when its deadline passes or its client disconnects is dropped unexecuted.
 """

@@ -22,6 +22,10 @@ gRPC watch that is not behind. A medium one needs up to 4 MiB, which is enough f
 lane is an eighth of the bound. Waiting connections are served in turn. The bound does not count small
 responses, one message for each observer of an election, or each connection's send buffer of up to about 2
 MiB. Clients that do not read can delay large reads by 10 seconds for every 224 MiB that they have requested.
+
+A write that returns keys (`prev_kv`, or a range in a transaction) waits before it changes anything. A watch
+that has to wait falls behind, and catches up later without missing an event. A read of an old revision fails
+if that revision is compacted while the read waits.
 """
 
 from __future__ import annotations

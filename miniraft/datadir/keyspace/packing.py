@@ -17,6 +17,9 @@ Damage is raised as lmdb.CorruptedError, like that which LMDB finds.
 
 zstd would save a fifth more of a pod than LZ4, but takes three times as long to read it back. Everything
 above `Store` sees etcd's bytes, and bounds on reads count those.
+
+A key and its value are compressed if together they have at least 1,330 bytes, the key has fewer than 512
+bytes, and LZ4 makes them at least an eighth smaller.
 """
 
 from __future__ import annotations
