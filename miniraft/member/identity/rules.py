@@ -3,6 +3,19 @@
 The first row applies whose differences include the one found, whose `when` facts all hold, and whose `unless`
 facts all do not. If none applies, the member continues: it talks to a peer that does not differ, and refuses
 any other. A leftover is a caller without a leader, which may remain from an earlier cluster.
+
+For an operator, the usual cases are these. A member is started:
+
+- On an empty directory, although it has run before. It exits, and has to be replaced.
+- On a stale copy of its directory. It catches up, and does not vote until then.
+- After it was restored a second time, while the others kept running. It exits once the others have a leader,
+  and has to be replaced.
+- On its old directory, after the others were restored. It exits once the others have a leader, and has to be
+  restored from the same snapshot.
+- After it was restored, while the others were not, or from another snapshot. It waits, and serves no clients,
+  until all members are restored from one file.
+- With flags for a new cluster, at an address in a running cluster's member list. It exits, and the operator
+  has to choose one of the two clusters.
 """
 
 from __future__ import annotations

@@ -13,6 +13,9 @@ applied that entry:
 
 The new revision comes from the leader's clock, because nothing in a backup can tell how often it has been
 restored before. Adding a fixed amount would give two restores of one backup the same revisions.
+
+A forced start bumps nothing if the member was already the only one, unless a peer has told it that its data
+directory is stale.
 """
 
 from __future__ import annotations
