@@ -3,6 +3,9 @@
 httptools' parser is strict about characters, line ends, folding and lengths. This module checks the other
 rules of RFC 9112. Ambiguous requests are rejected: if a proxy and a server disagree about where a request
 ends, an attacker can hide a second one in it (request smuggling).
+
+A request with bare line feeds is answered, and then its connection is closed. If only some of its header
+lines end that way, it is rejected, because a proxy may have read it differently. Both differ from etcd.
 """
 
 from __future__ import annotations

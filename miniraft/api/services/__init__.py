@@ -1,6 +1,6 @@
 """The operations of the API: one file for each gRPC service, and the parts that only they use.
 
-The manual lists the differences from etcd that a client may notice. These are the smaller ones:
+The manual lists the main differences from etcd that a client may notice. These are the smaller ones:
 
 - `HashKV` takes a negative revision for the current one; etcd hashes nothing.
 - A watch that starts at an old revision gets the past events in responses of about 1 MiB. etcd puts up to
@@ -11,4 +11,13 @@ The manual lists the differences from etcd that a client may notice. These are t
   panics on such a URL. So `Client`, `AsyncClient` and etcdctl-py never send one.
 - A range whose key is above its end is denied if one of the user's permissions lies between the two. etcd
   allows some of these, depending on the order of the permissions.
+- A write is validated and authorized before it enters the log, and before the quota and the alarms are
+  checked. So a request with several faults may get another error than in etcd.
+- A member that knows a leader catches up before it sends a snapshot.
+- A range with `keys_only` returns each key's lease, as etcd does up to 3.6. etcd 3.7 omits it, unless the
+  range is sorted by value.
+- Without quorum, miniraft refuses a compaction, or a change of alarms, members, users or roles, before it
+  enters the log.
+- miniraft rejects some JSON mistakes that etcd's gateway silently ignores, and says why: an unknown enum
+  name, text after a request, and invalid JSON on a stream.
 """
