@@ -7,6 +7,20 @@ coroutine that waits for it immediately, within the same call.
     async def put(...):                       task = InlineTask(put(...), done)
         result = await proposed      <----    proposed.resolve(result)     # later, by an event
         return answer(result)        ---->    done(answer, None)
+
+So there are three kinds of `await` in miniraft. A coroutine can await only its own kind of future, so it
+matters which package you are in.
+
+- In `member/` and `api/`, `await` waits for an `InlineFuture`. There is no event loop. Resolving the future
+  runs the `InlineTask` that waits for it at once, inside that call.
+- In `server/`, `datadir/` and most other packages with I/O, it is asyncio's.
+- In `client/`, one coroutine serves both clients. In an `AsyncClient` it is asyncio's, and in a `Client` it
+  blocks the thread and never suspends. So that code waits only through its runtime and transport
+  (`client/runtime/sync_or_async.py`).
+
+`server/bridge.py` connects the first two kinds. asyncio code awaits `bridge.run(...)` to wait for the member.
+In the other direction, `Background.run` and `resolve_with` give the member an `InlineFuture` for asyncio's
+work. `server/node.py`, `server/start/self_heal.py` and `server/keyspace/maintenance.py` use both kinds.
 """
 
 from __future__ import annotations
