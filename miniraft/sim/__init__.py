@@ -24,4 +24,18 @@ hand and forces new clusters. Four more things must then hold:
   members' logs ask for, and force a cluster after quorum loss.
 
 The option `--auto-defragment` gives longer runs, which check that members take turns.
+
+The faults of a run are these:
+
+- Messages are lost, duplicated, reordered and queued on slow links. Machines crash, lose power and pause, and
+  wall clocks jump. Disks fill up, hang, fail and corrupt data.
+- Operators change the membership, users and permissions, and start members on wiped, restored and stale
+  directories. Some stale ones have also lost their keyspace.
+- At each start a member gets its own flags and thresholds, so small data takes the code paths of large data.
+
+When the faults end, a bare majority has to elect a leader. In half of the runs, one member then keeps a
+broken connection or a hanging disk; writes must still resume, and abandoned leases expire.
+
+The checkers do use the members' code to decode log entries, and the checker of leases asks Raft what a quorum
+is.
 """

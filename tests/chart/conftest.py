@@ -2,6 +2,12 @@
 
 MINIRAFT_TEST_KUBECONFIG   the cluster's kubeconfig; the user's default one is never used
 MINIRAFT_TEST_IMAGE        this checkout's image, as REPOSITORY:TAG, which the nodes have or can pull
+
+The tests need ten volumes of 1 GiB. With a kind cluster that has the image:
+
+    kind export kubeconfig --kubeconfig build/kind.yaml
+    export MINIRAFT_TEST_KUBECONFIG=build/kind.yaml MINIRAFT_TEST_IMAGE=REPOSITORY:TAG
+    make test-chart
 """
 
 import os
@@ -29,7 +35,7 @@ def new_namespace(home):
     require(
         bool(kubeconfig and image),
         "a Kubernetes cluster for tests",
-        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as in docs/internals/how-it-is-tested.md",
+        "set MINIRAFT_TEST_KUBECONFIG and MINIRAFT_TEST_IMAGE, as tests/chart/conftest.py describes",
     )
     require_program("kubectl")
     require_program("helm")

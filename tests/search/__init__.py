@@ -12,4 +12,13 @@ conditions.py  the conditions of our own rules, to be taken out
 that may follow. A table there combines each kind of membership change, between one and four voters, with a
 rollback of the leader or a follower and a disk that has stopped syncing. `make test-all` takes the first step
 or two of each scenario, and `make test-long` takes random steps beyond them.
+
+A step is one action, such as a timeout, a write, a crash or a rollback, and then any number of waves of
+messages within any group of members. The other messages are lost, or are overtaken and arrive late and
+repeatedly. In each state from which a step is taken, every majority that docs/reference/reliability.md names
+must elect a leader by itself.
+
+`python -m tests.search --conditions` removes each condition of our own rules from the code in turn
+(`conditions.py`). The search notices most of them. For the others only a unit test fails, which shows that
+they work, but not that they are needed.
 """
