@@ -27,4 +27,7 @@ A scenario keeps its place after a reload. If the learner stops the wrong member
 step says what differs, and shows the command that leads back. If a slip cannot be taken back, as when a
 member has caught up on a write that it was meant to miss, the scenario asks to begin again. The page cannot
 see a get or a refused put in a terminal, so such a step also has the button "I typed it".
+
+Under Compose, a lesson that needs a member back shows `docker compose start` if that member's connection has
+closed, and `docker compose unpause` if the member has only fallen silent. The other command follows below it.
 """

@@ -183,6 +183,36 @@ def _solve_a_drill(clone, environment):
     assert "orphan" not in done.stderr
 
 
+_PARTITION_OF_FIVE = """
+```sh
+docker compose exec view miniraft view partition n1,n2 n3,n4,n5
+docker compose exec n3 etcdctl-py --command-timeout=60s put side three
+docker compose exec view miniraft view heal
+docker compose exec n1 etcdctl-py --command-timeout=60s get side
+```
+<!-- `put side` prints OK -->
+<!-- `get side` prints side, three -->
+"""
+_STOP_AND_DELETE = """
+```sh
+docker compose down
+docker compose down -v
+```
+"""
+
+
+def _docker_page_with_exercises():
+    """Returns docker.md, with the commands that it leaves to other pages at the places where they can run."""
+    page = (ROOT / "docs/operating/docker.md").read_text()
+    for heading, exercise in (
+        ("\n## Delete a volume\n", _PARTITION_OF_FIVE),
+        ("\n## Single container\n", _STOP_AND_DELETE),
+    ):
+        assert page.count(heading) == 1
+        page = page.replace(heading, exercise + heading)
+    return page
+
+
 @pytest.mark.timeout(1800)
 def test_the_commands_of_the_docker_documentation(tmp_path):
     """Runs them in a clone with a user's environment variables and free ports."""
@@ -207,7 +237,9 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     try:
         _follow_the_readme(clone, environment)
         _solve_a_drill(clone, environment)
-        type_in(clone, environment, "docs/operating/docker.md")
+        page = tmp_path / "docker.md"
+        page.write_text(_docker_page_with_exercises())
+        type_in(clone, environment, page)
     finally:
         compose("down", "--volumes", "--timeout", "2")
 
@@ -441,7 +473,7 @@ def test_killing_recreating_and_resizing_keep_one_cluster_and_every_write(cluste
         walk.run(3, "kill", "n1", "n2")
         walk.run(3, *up, "n1", "n2")
         walk.check(5)
-        # Otherwise `certs` would retire n4 and n5 at a later test's `start`: see "Five members" in docker.md.
+        # Otherwise `certs` would retire n4 and n5 at a later test's `start`: see server/start/compose.py.
         walk.run(5, *up)
         walk.check(5)
 
