@@ -136,3 +136,7 @@ podSecurityContext:
 # A service mesh: keep the sidecar out of the members and the jobs. With Istio, put sidecar.istio.io/inject: "false" into
 # podLabels and jobs.podLabels. Members check a peer's source address, which a proxy hides, and a sidecar may keep a job from
 # completing.
+#
+# Draining a node: give kubectl drain the flag --delete-emptydir-data, which deletes no keys, because a member's data is in
+# its PVC. The chart's disruption budget allows one missing member, so a second drain waits until the first member is ready.
+# A member whose volume is local stays Pending until you uncordon its node.
