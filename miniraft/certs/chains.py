@@ -12,6 +12,18 @@ What only OpenSSL accepts is accepted too, such as SHA-224 signatures, a trusted
 and a chain that lacks a required policy. Name constraints are the exception, and follow Go: if a CA may not
 issue certificates for b.a.test, its certificates for *.a.test and b.a.test. are refused too. Host names also
 match as in Go, so *.store covers m_0.store and m0.store., and the common name does not count as a host name.
+
+Unlike etcd, miniraft rejects a certificate in these cases:
+
+- It or its CA has an RSA key of fewer than 2048 bits. Create a new key.
+- It is of one of the four kinds that only Go accepts, and is sent together with a CA of such a kind. Issue it
+  again, in a form that OpenSSL accepts.
+- It is of such a kind, and its chain has required policies, constraints on names other than hosts, or an
+  extension that is not strict DER. Issue it again in the same way.
+- It has no DNS names, and is sent together with a CA whose name constraints exclude its common name. Use
+  another common name.
+- With TLS 1.2, it is a server's ECDSA certificate whose keyUsage lacks digitalSignature. Add that usage, or
+  allow TLS 1.3.
 """
 
 from __future__ import annotations

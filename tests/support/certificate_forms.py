@@ -244,7 +244,7 @@ REFUSED = {
     "sha1-intermediate": indirect(ANY, options="-sha1"),
 }
 
-# The differences: see docs/operating/certificates.md, Existing etcd certificates.
+# The differences: see miniraft/certs/chains.py.
 ONLY_GO_ACCEPTS = {
     "rsa-1024": direct(key="rsa:1024"),
     "rsa-1024-ca": direct(ca_options={"key": "rsa:1024"}),
