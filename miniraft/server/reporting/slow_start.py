@@ -2,6 +2,8 @@
 
 It is for the steps that have neither a timeout nor a log line of their own. A thread watches each of them,
 because many block the event loop, or run before there is one.
+
+A step is logged at the level info once it has taken more than ten seconds, and then less and less often.
 """
 
 from __future__ import annotations
