@@ -30,4 +30,12 @@ see a get or a refused put in a terminal, so such a step also has the button "I 
 
 Under Compose, a lesson that needs a member back shows `docker compose start` if that member's connection has
 closed, and `docker compose unpause` if the member has only fallen silent. The other command follows below it.
+
+If authentication is enabled in a `miniraft cluster` that was started with --no-tls, its members refuse the
+built-in view. It can then only kill and restart members by name, but `miniraft view --user root` shows the
+cluster.
+
+In another Compose file, --compose makes the page show `docker compose` commands. For these to work, each
+member's service must have the member's name, and the view's service must be named `view`. The variables
+`MINIRAFT_LINK_*` and the volume `web-ui` in miniraft's docker-compose.yml keep the link.
 """
