@@ -219,6 +219,9 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
     It is complete from the start, and catches up after an interruption, even after a restore from a backup.
     Until then it keeps its last state, and `trouble` has the reason. Lookups send no requests, except the
     first in a forked child.
+
+    Looking up a key is fast in a mirror of any size. The first `keys()`, `values()`, `items()` or loop after
+    a change copies the mirror's keys once, so prefer lookups if the mirror is large and changes often.
     """
 
     def __init__(self, connection: Connection, keys: Keys) -> None:
