@@ -1,4 +1,11 @@
-"""HTTP proxies: which one the environment names for a member, and a tunnel through it (RFC 9110, 9.3.6)."""
+"""HTTP proxies: which one the environment names for a member, and a tunnel through it (RFC 9110, 9.3.6).
+
+If the client cannot reach a member directly, it tries an HTTP proxy. It takes the proxy from the first of
+these variables that is set: `grpc_proxy`, `https_proxy`, `HTTPS_PROXY` and `http_proxy`. The value has the
+form `http://[user:password@]host:port`. Later connections prefer the route that has worked. The client never
+uses the proxy for loopback addresses, or for the domains, addresses and networks in `no_grpc_proxy`,
+`no_proxy` or `NO_PROXY`.
+"""
 
 from __future__ import annotations
 
