@@ -34,6 +34,8 @@ def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: floa
 
     Raises EmbedError, with the reason, if it does not serve or the number is less than `can_lose`, and that
     is still so after `wait` seconds. Each attempt is a read through a majority, of at most two seconds.
+
+    The number is based on the connected voters, and is refreshed twice a second.
     """
     deadline = time.monotonic() + wait
     while True:
