@@ -13,4 +13,7 @@ have history, the counts for the most rewritten keys can be too low.
 The table counts compressed values at their full size. If it adds up to more than the file, the summary shows
 the space in use as one number. With -w json, the field `exceeds_file` is then true, and live data and history
 are estimates, in the same proportion as in the table.
+
+Below its table, `du` prints the largest keys, the most rewritten ones, and a breakdown of the member's file.
+It prints the commands that free history or free space if that takes at least a quarter of the file.
 """
