@@ -56,6 +56,18 @@ def command(context: click.Context) -> None:
     A manifest can start only etcd or one of the three components, on loopback and with paths in the drill's
     directory. `env`, `subPath`, and flags that read further settings or reach other hosts are refused;
     `miniraft drill status` lists them. `readOnly` is refused for etcd, and has no effect for the others.
+
+    Common mistakes in a manifest have their usual effects:
+
+    If you change --data-dir but not `mountPath`, or the other way round, etcd starts empty, in a directory
+    that is lost at each restart. If you change both, but not `hostPath`, etcd serves the old data.
+
+    If you change the manifest before the restore, etcd starts empty, and the restore refuses the directory,
+    which is no longer empty.
+
+    A copy such as etcd.yaml.bak counts as a manifest too. In a drill, the file whose name sorts last is used.
+
+    If you take pki/ca.crt for pki/etcd/ca.crt, the client rejects the member's certificate.
     """
     if context.invoked_subcommand is None:
         from miniraft.learn.lab.drills.drill import all_drills

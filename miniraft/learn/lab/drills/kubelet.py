@@ -5,16 +5,6 @@ the pod again when its meaning changes or the program exits, and stops it when t
 probe restarts a pod. It also keeps the programs running that have no manifest, such as the load balancer.
 
 `reporter.py` tells the API server about all this, and `control.py` is this process's client.
-
-Common mistakes in a manifest have their usual effects:
-
-- If --data-dir is changed but not `mountPath`, or the other way round, etcd starts empty, in a directory that
-  is lost at each restart.
-- If both are changed, but not `hostPath`, etcd serves the old data.
-- If the manifest is changed before the restore, etcd starts empty, and the restore refuses the directory,
-  which is no longer empty.
-- A copy such as etcd.yaml.bak counts as a manifest too. In a drill, the file whose name sorts last is used.
-- If pki/ca.crt is taken for pki/etcd/ca.crt, the client rejects the member's certificate.
 """
 
 from __future__ import annotations
