@@ -8,7 +8,7 @@ coroutine that waits for it immediately, within the same call.
         result = await proposed      <----    proposed.resolve(result)     # later, by an event
         return answer(result)        ---->    done(answer, None)
 
-So there are three kinds of `await` in miniraft. A coroutine can await only its own kind of future, so it
+There are three kinds of `await` in miniraft. A coroutine can await only its own kind of future, so it
 matters which package you are in.
 
 - In `member/` and `api/`, `await` waits for an `InlineFuture`. There is no event loop. Resolving the future

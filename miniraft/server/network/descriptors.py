@@ -7,11 +7,8 @@
 
 A spare connection is served like any other, so that an operator can still ask for the status, compact or take
 a backup. But it cannot stay: long-lived calls such as watches are refused, and it is closed when newer
-connections wait for a slot.
-
-A spare connection is closed gracefully at first, and by force after 30 seconds, unless it is taking a
-backup. It can also
-fetch /health and /metrics.
+connections wait for a slot. It is closed gracefully at first, and by force after 30 seconds, unless it is
+taking a backup.
 """
 
 from __future__ import annotations

@@ -14,8 +14,7 @@ the desired members. Each change goes through Raft, and n1, n2 and n3 are a majo
 Most commands of Compose do not need the second file. But `up` without that file asks for three members, which
 has these effects:
 
-- Bring back n4 or n5 with `docker compose up -d --no-deps --scale=n4=1 n4`. A plain `up -d n4` deletes its
-  container.
+- A plain `up -d n4` deletes the container of n4.
 - After `docker compose up -d n1` without the second file, n4 and n5 remain members only while they run. If
   one is down at that `up`, or at a later `start` or `restart`, the leader removes it. It rejoins when it is
   started.
