@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -13,7 +14,7 @@ from miniraft.etcd_files.versions import STORAGE_VERSION_KEY
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
-from miniraft.storage.runs import concatenate
+from miniraft.storage.runs import concatenate, in_runs
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
@@ -110,15 +111,21 @@ class _SnapshotStore(MemoryStore):
     def scan(
         self, bucket: Bucket, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        runs = (
+        for keys, values in self.scan_runs(bucket, start, end):
+            yield from zip(keys, values, strict=True)
+
+    def scan_runs(self, bucket: Bucket, start: bytes = b"", end: bytes | None = None) -> Iterator[Run]:
+        """No run spans two batches of the file, so a hash that stops within a run can resume there."""
+        batches = (
             self._revisions_from(start) if bucket is Bucket.KEY else self._contents.runs(BUCKET_NAMES[bucket])
         )
-        for keys, values in runs:
-            for pair in zip(keys, values, strict=True):
-                if end is not None and pair[0] >= end:
-                    return
-                if pair[0] >= start and pair[0] not in self._deleted:
-                    yield pair
+        for keys, values in batches:
+            first = bisect_left(keys, start)
+            stop = len(keys) if end is None else bisect_left(keys, end)
+            pairs = zip(keys[first:stop], values[first:stop], strict=True)
+            yield from in_runs(pair for pair in pairs if pair[0] not in self._deleted)
+            if stop < len(keys):
+                return
 
     def _revisions_from(self, start: bytes) -> Iterator[Run]:
         """Yields batches of the bucket `key` that cover `start` onward, resuming the last scan if possible.

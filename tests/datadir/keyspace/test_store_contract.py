@@ -439,3 +439,10 @@ def test_reading_many_keys_sees_pending_changes(store):
     commit_all(store)
     store.put(Bucket.KEY, b"b", b"new")
     assert store.get_many(Bucket.KEY, [b"a", b"b"], 1000) == [b"old", b"new"]
+
+
+def test_runs_have_an_uncommitted_change_instead_of_the_committed_value(store):
+    store.put(Bucket.KEY, b"a", b"old")
+    commit_all(store)
+    store.put(Bucket.KEY, b"a", b"new")
+    assert list(store.scan_runs(Bucket.KEY)) == [([b"a"], [b"new"])]

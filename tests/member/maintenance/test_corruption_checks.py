@@ -139,6 +139,27 @@ def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_byte
     assert node.turns.next.call_count - own_steps > 3 * own_steps
 
 
+def test_the_peers_hash_at_the_same_time_as_a_member_with_much_data(monkeypatch):
+    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
+    cluster = Cluster(0)
+    cluster.log = []
+    finished = []
+    for node in cluster.members.values():
+        for _ in range(100):
+            put(node.member.keyspace, b"k")
+    own = cluster.members[1]
+    own.member.metrics.hash_seconds.observe = finished.append
+    finished_when_asking = []
+
+    def call_peer(*arguments):
+        finished_when_asking.append(len(finished))
+        return cluster.call(*arguments)
+
+    own.host.call_peer = call_peer
+    assert cluster.run(DataCheck(own).compare_data()) == (True, None)
+    assert finished_when_asking == [0, 0]
+
+
 def test_while_clients_write_each_peer_hashes_only_once():
     cluster = Cluster(0)
     cluster.log = []

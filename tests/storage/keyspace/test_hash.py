@@ -122,3 +122,20 @@ def test_hashes_that_overlap_hold_up_only_the_compactions_after_their_start():
         for _ in range(20):
             keyspace.compact_step(1000)
         assert keyspace.finished_compaction == expected.compact_revision
+
+
+def test_a_later_put_of_a_compacted_key_does_not_change_a_hash():
+    keyspace = new_keyspace()
+    put(keyspace, b"a")
+    put(keyspace, b"b")
+    compact(keyspace, 2)
+    before = keyspace.hash_kv(3)
+    put(keyspace, b"a")
+    assert keyspace.hash_kv(3) == before
+
+
+def test_a_step_of_a_hash_ends_after_its_limit():
+    keyspace = new_keyspace()
+    for _ in range(100):
+        put(keyspace, b"a")
+    assert len(list(keyspace.hash_in_steps(0, 10))) >= 10
