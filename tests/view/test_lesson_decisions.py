@@ -18,11 +18,13 @@ import { History } from "./history.js";
 import * as absence from "./absence.js";
 import * as story from "./story.js";
 import { doneEarly } from "./early.js";
-import { whyWords } from "./election.js";
+import { ballotsOf, whyWords } from "./election.js";
 import { linesOf } from "./instructions.js";
+import { majorities } from "./majorities.js";
 import { preparation } from "./preparation.js";
 import { SCREENS } from "./screens.js";
-import { situationOf, wayBack } from "./situation.js";
+import { lastingChange, situationOf, wayBack } from "./situation.js";
+import { isCurrent } from "./way.js";
 const given = JSON.parse(process.argv[2]);
 const history = new History(given.names, 0);
 history.add(given.records);
@@ -83,6 +85,13 @@ def led_by(leader, term, time, members, why="timeout"):
 
 def healthy(size=3, why="first"):
     return [*(process(name, 0) for name in names(size)), *led_by("n1", 2, 100, names(size), why)]
+
+
+def split(*sides):
+    """The record of a network that is cut between two groups of members."""
+    near, far = sides
+    links = [[one, other] for one in near for other in far]
+    return {"kind": "cuts", "time": 500, "links": links, "sides": [{"members": side} for side in sides]}
 
 
 def succeeded(why, time=GONE_MS + 10):
@@ -179,8 +188,8 @@ def test_a_link_is_healed_only_once_a_member_at_its_end_runs(evaluate, down, awa
 
 def test_a_wrong_split_is_not_called_a_step_that_needs_no_split(evaluate):
     cut = {"kind": "cuts", "time": 500, "links": [["n1", "n3"], ["n2", "n3"]], "sides": []}
-    split = {"post": "/partition", "body": {"groups": [["n1"], ["n2", "n3"]]}}
-    situation = f"{{...situationOf(given.names), awaited: [{json.dumps(split)}]}}"
+    asked = {"post": "/partition", "body": {"groups": [["n1"], ["n2", "n3"]]}}
+    situation = f"{{...situationOf(given.names), awaited: [{json.dumps(asked)}]}}"
     words = evaluate(f"wayBack({situation}, now).words", [*healthy(), cut])
     assert words == "The network is cut in another way than this step asks for. Heal it first."
 
@@ -264,3 +273,76 @@ def test_the_action_of_a_step_may_be_done_early(evaluate, records, is_early):
         f"doneEarly({screen}, now, history, cluster, 0)?.before.leader.name", [*healthy(), *records]
     )
     assert old == ("n1" if is_early else None)
+
+
+@pytest.mark.parametrize(
+    ("failed", "left"),
+    [(["n3", "n4"], []), (["n1", "n4"], []), (["n4"], ["n2"]), (["n2"], ["n1"]), (["n2", "n3", "n4"], None)],
+)
+def test_any_two_of_four_members_may_fail(evaluate, failed, left):
+    screen = "SCREENS.find(({ title }) => title === 'Two of four fail')"
+    early = f"doneEarly({screen}, now, history, cluster, 0)"
+    records = [*healthy(4), *(gone(name, "closed") for name in failed)]
+    assert evaluate(f"{early}?.left.map(({{ member }}) => member)", records, 4) == left
+
+
+@pytest.mark.parametrize(
+    ("title", "made", "asked"),
+    [
+        ("Split four", "n1,n3 n2,n4", "n1,n3 n2,n4"),
+        ("Split four", "n2,n3 n1,n4", "n1,n4 n2,n3"),
+        ("Split four", "n1,n2,n3 n4", "n1,n2 n3,n4"),
+        ("Split five", "n1,n4 n2,n3,n5", "n1,n4 n2,n3,n5"),
+        ("Split five", "n1,n2,n3 n4,n5", "n1,n2 n3,n4,n5"),
+    ],
+)
+def test_a_split_counts_if_the_side_of_the_leader_has_the_right_size(evaluate, title, made, asked):
+    sides = [side.split(",") for side in made.split()]
+    size = sum(map(len, sides))
+    step = f"majorities.find(({{ title }}) => title.startsWith('{title}')).steps[1]"
+    groups = f"{step}.run({{ ...known, all: given.names }})[0].body.groups"
+    assert evaluate(f"{groups}.join(' ')", [*healthy(size), split(*sides)], size) == asked
+
+
+def test_a_leader_whose_write_is_overwritten_is_not_cut_off_again_in_vain(evaluate):
+    steps = "majorities.find(({ title }) => title === 'A leader is cut off').steps.slice(2)"
+    reasons = evaluate(f"{steps}.map((step) => step.spoiled?.({{ ...known, all: given.names }}))", healthy())
+    assert ["has been in touch" in (reason or "") for reason in reasons] == [True] * 3
+
+
+@pytest.mark.parametrize("is_cut", [True, False])
+def test_a_change_of_the_size_says_that_it_heals_the_network(evaluate, is_cut):
+    cuts = [split(["n1"], ["n2", "n3"])] if is_cut else []
+    before = evaluate("preparation({ size: 4 }, now, cluster).words", [*healthy(), *cuts])
+    links = cuts[0]["links"] if is_cut else []
+    situation = f"{{ ...situationOf({names(3)}), links: {links} }}"
+    after = evaluate(f"lastingChange({situation}, now)", healthy(4), 4)
+    assert "gained n4" in after
+    assert ("heals the network" in before, "has been healed" in after) == (is_cut, is_cut)
+
+
+def test_the_picture_has_an_arrow_for_each_vote_that_the_strip_names(evaluate):
+    cast = {"term": 3, "votes": [{"member": "n2", "granted": True}]}
+    late = {"kind": "raft", "member": "n1", "time": GONE_MS + 20, "role": "follower", "term": 3, "cast": cast}
+    voters = f"ballotsOf(now, {GONE_MS}).filter(({{ to }}) => to === 'n2').map(({{ from }}) => from)"
+    told = f"[whyWords(now, {GONE_MS}, 6000), {voters}]"
+    strip, arrows = evaluate(told, [*healthy(), *succeeded("transfer"), late])
+    assert "its own vote and that of n3:" in strip
+    assert arrows == ["n3"]
+
+
+@pytest.mark.parametrize(("size_then", "is_shown"), [(2, True), (3, True), (4, False)])
+def test_a_write_is_no_longer_shown_once_a_member_has_left(evaluate, size_then, is_shown):
+    way = {"entry": {"origin": "n2"}, "leader": "n1", "state": "answered"}
+    then = [{"name": name} for name in names(size_then)]
+    assert evaluate(f"isCurrent({way}, 0, now, {then})", healthy()) == is_shown
+
+
+def test_an_old_write_is_no_news_when_a_member_catches_up(evaluate):
+    old, new = ({"index": index, "term": 2, "key": "colour"} for index in (1, 2))
+    logs = [("n1", [old]), ("n2", []), ("n2", [old]), ("n1", [old, new])]
+    records = [
+        {"kind": "log", "member": name, "time": time, "entries": entries}
+        for time, (name, entries) in enumerate(logs)
+    ]
+    assert evaluate("history.others.get('written').map(({ entry }) => entry.index)", records) == [2]

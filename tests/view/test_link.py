@@ -67,7 +67,8 @@ def test_a_view_keeps_its_link_in_the_file_that_a_second_view_shows(tmp_path, mo
         link = link_of(viewer)
         assert link.startswith("http://127.0.0.1:8080/?secret=")
         assert get(link.replace(":8080/", f":{port}/"))[0] == 200
-        assert f"<code>docker compose exec view cat {file}</code>" in get(f"http://127.0.0.1:{port}/")[1]
+        locked = re.sub("</?span>", "", get(f"http://127.0.0.1:{port}/")[1])
+        assert f"<code>docker compose exec view cat {file}</code>" in locked
     with viewing(tmp_path, "--no-web") as second:
         assert link_of(second) == link
 
@@ -97,7 +98,8 @@ def test_a_file_that_cannot_be_used_is_named(tmp_path):
 
 
 def test_the_command_stays_text():
-    assert "<code>cat &lt;b&gt;/link</code>" in locked_page("cat <b>/link", has_secret=False)
+    page = locked_page("cat <b>/link", has_secret=False)
+    assert "<code><span>cat</span> <span>&lt;b&gt;/link</span></code>" in page
 
 
 def write_plain_output(log):
@@ -136,6 +138,7 @@ def test_in_a_browser_the_page_leads_to_the_link_which_outlasts_a_restart(tmp_pa
             page.goto(link)
             page.get_by_role("link", name="Keys").click()
             page.reload()
+            page.get_by_role("link", name="Keys").wait_for()  # its modules load after the rest of the page
             wait_for_text(page, "#leads", "n1 leads in term")
             assert page.context.cookies() == []
             assert cluster.stop() == 0

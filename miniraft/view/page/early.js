@@ -37,7 +37,7 @@ function lastReturn({ members }, history, changedAt) {
 /**
  * Goes back to when the cluster was last as the screen needs it. If all that has changed since is what the screen's
  * actions would have changed then, returns that moment and those of the actions that are left. Otherwise returns null.
- * @param {{begins: Begins, run: (now: Moment, cluster: Cluster) => Action[]}} screen
+ * @param {{begins: Begins, run: (before: Moment, cluster: Cluster, now: Moment) => Action[]}} screen
  * @param {Moment} now
  * @param {History} history
  * @param {Cluster} cluster
@@ -51,7 +51,7 @@ export function doneEarly({ begins, run }, now, history, cluster, since) {
     const earlier = LEADS_MS.map((leadMs) => history.at(Math.max(changedAt - leadMs, earliest)));
     const ready = earlier.filter((moment) => !preparation(begins, moment, cluster));
     for (const before of ready) {
-      const actions = run(before, cluster);
+      const actions = run(before, cluster, now);
       const situation = followed(expecting(situationAt(before), actions), now);
       // To the introduction, a member that is killed instead of paused has failed just as well.
       const differs = lastingChange({ ...situation, away: {} }, now) || wayBack(situation, now);

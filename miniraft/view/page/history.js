@@ -192,7 +192,9 @@ export class History {
   // Adds a record of the kind "written" when the first log shows a new entry with a key.
   #noteWrite({ time, entries }, before) {
     const entry = before && entries.findLast(({ key }) => key);
-    if (!entry || before.entries.some(({ index, term }) => index === entry.index && term === entry.term)) return;
+    const hasEntry = (log) => log?.entries.some(({ index, term }) => index === entry.index && term === entry.term);
+    // A member that catches up also receives writes from before the viewer started.
+    if (!entry || [...this.tracks.values()].some(({ log }) => hasEntry(log.at(-1)))) return;
     const last = this.latest("written");
     const isNew = !last || (entry.term - last.entry.term || entry.index - last.entry.index) > 0;
     // After a restore, terms and indexes start again.

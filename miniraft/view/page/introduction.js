@@ -2,7 +2,7 @@
 
 import { now as clock, post } from "./connection.js";
 import { Copies } from "./copies.js";
-import { byId, html, setAttributes, setText } from "./dom.js";
+import { html, setAttributes, setText } from "./dom.js";
 import { doneEarly } from "./early.js";
 import { setExplained } from "./glossary.js";
 import { forButton, Instructions, labelFor, linesOf } from "./instructions.js";
@@ -50,6 +50,7 @@ export class Introduction {
   #visit = { state: "to do" };
   #press = () => {};
   #timer = 0;
+  #scrolledFor = "";
   #wentBackAt = 0; // whoever goes back wants to do a step again, and has not done it early
   /** @type {Lesson | null} */
   lesson = null;
@@ -160,7 +161,6 @@ export class Introduction {
     this.#index = index < screens.length ? index : OFFER;
     if (index >= screens.length) return this.host.leave();
     const screen = screens[index];
-    if (index === 0) scrollTo(0, 0); // on a phone, the button that starts it is below the picture
     this.#keep(screen);
     setText(this.title, screen?.title ?? "New to etcd?");
     const offer =
@@ -200,23 +200,16 @@ export class Introduction {
     clearTimeout(this.#timer);
     const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
     if (isBusy) this.#timer = setTimeout(this.host.changed, REDRAW_MS);
-    // On a phone, the advice that has just been followed may have scrolled the picture away.
-    const isPrepared = !lacking && !typed && this.lacks.textContent;
-    if (isPrepared) queueMicrotask(() => byId("stage")?.scrollIntoView({ block: "nearest" }));
-    const isNewResult = visit.seen && !this.seen.textContent;
     setExplained(this.seen, visit.seen);
-    // In a microtask, because the picture's caption is drawn later in this frame.
-    if (isNewResult) queueMicrotask(() => this.seen.scrollIntoView({ block: "nearest" }));
     setText(this.failure, visit.failure);
     const isSlip = Boolean(lacking?.actions.length || lacking?.lines);
-    const isNewSlip = isSlip && !this.lacks.textContent;
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
     this.lacks.classList.toggle("slip", isSlip);
     if (typed && visit.situation && !this.#hasAsked(screen)) rememberProgress("asked", cluster, screen.title);
     const asked = typed ? [typed] : (lacking?.actions ?? []);
     const lines = lacking?.lines ?? linesOf(asked, now, cluster);
     this.instructions.update(lines, asked, now, cluster);
-    if (isNewSlip) queueMicrotask(() => this.instructions.lines.scrollIntoView({ block: "nearest" }));
+    this.#scrollToNews();
     this.skip.hidden = visit.state === "seen";
     if (screen?.leavesAllUp && visit.state === "seen") {
       this.#offer("Next, with all members", () => {
@@ -240,6 +233,24 @@ export class Introduction {
   }
 
   /**
+   * Whenever a screen opens, begins its action, or has a new command or result, the page returns to the picture at its
+   * top. From there, it scrolls only as far as it takes to show that command or result.
+   */
+  #scrollToNews() {
+    const parts = [this.instructions.lines, this.seen];
+    const hasBegun = this.#visit.state !== "to do";
+    const news = JSON.stringify([this.#index, hasBegun, ...parts.map((part) => part.textContent)]);
+    const isNew = news !== this.#scrolledFor;
+    this.#scrolledFor = news;
+    if (!isNew || this.#index === OFFER) return;
+    // In a microtask, because the picture's caption is drawn later in this frame.
+    queueMicrotask(() => {
+      scrollTo(0, 0);
+      for (const part of parts) part.scrollIntoView({ block: "nearest" });
+    });
+  }
+
+  /**
    * Goes on with a screen whose action the user has already begun. Returns whether that is so.
    * @type {(screen: Screen, begins: Begins, now: Moment, history: History) => boolean}
    */
@@ -249,7 +260,7 @@ export class Introduction {
     const early = doneEarly({ begins, run }, now, history, this.cluster, this.#wentBackAt);
     // The page kills no further member unless its button is pressed.
     if (!early || forButton(early.left, this.cluster).length) return false;
-    this.#run(run(early.before, this.cluster), screen, early.before, history, early.left);
+    this.#run(run(early.before, this.cluster, now), screen, early.before, history, early.left);
     return true;
   }
 
@@ -345,7 +356,6 @@ export class Introduction {
       if (isElection) visit.election = new SlowElection(before, history);
       this.copies.noteChanges();
     }
-    byId("stage")?.scrollIntoView({ block: "nearest" });
     this.host.changed();
     const { answer, left } = await this.host.run(due, () => visit === this.#visit);
     if (left || answer?.ok === false) visit.failure = failureWords(answer);

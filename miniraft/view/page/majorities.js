@@ -20,13 +20,16 @@ import { list } from "./words.js";
 /** @import { Known, Moment, Scenario, Step } from "./types.js" */
 
 /**
- * Returns the leader of the scenario's start with its neighbours in the picture, and the other members.
+ * Returns a side of `count` members with the leader of the scenario's start, and the other members. Every such split
+ * teaches the same, so one that the user has made counts. Otherwise the leader keeps its neighbours in the picture.
  * @param {Known} c
  * @param {number} count
  */
-function sides({ all, leader }, count) {
+function sides({ all, leader, now }, count) {
   const first = all.indexOf(leader);
-  const near = all.filter((_, index) => (index - first + all.length) % all.length < count);
+  const neighbours = all.filter((_, index) => (index - first + all.length) % all.length < count);
+  const made = now.cuts.sides.find(({ members }) => members.includes(leader) && members.length === count);
+  const near = made && now.cuts.sides.length === 2 ? made.members : neighbours;
   return [near, all.filter((name) => !near.includes(name))];
 }
 
@@ -103,6 +106,7 @@ export const majorities = [
       {
         say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,
         run: (c) => [put("colour", "green", minorityAndMajority(c)[1][0])],
+        spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         expect: "OK.",
         seen: acknowledged,
       },

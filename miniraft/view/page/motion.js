@@ -114,7 +114,8 @@ export class Motion {
     const written = history.latest("written", moment.time);
     const way = written && written.time >= since && draws(lesson, "way") ? wayOf(written.entry, moment, history) : null;
     const ageMs = way ? time - written.time : 0;
-    const isRecent = way && (lesson || isCurrent(way, ageMs, moment)); // a step's text speaks of its write
+    // A step's text speaks of its write, however old that is.
+    const isRecent = way && (lesson || isCurrent(way, ageMs, moment, history.listed(written.time)));
     const isShown = isRecent && !isMisleading(way, written.time, moment, history);
     this.wayLine.update(isShown ? way : null, moment, this.#replay.station, ageMs);
 

@@ -83,7 +83,8 @@ export function preparation({ needs = 1, size, down = 0 }, moment, cluster) {
   if (line) {
     // `up` heals the network, and deletes the containers of the members that go. So only those that stay must run.
     const staying = { ...situationOf(namesOf(moment).slice(0, wanted)), links: moment.cuts.links };
-    const how = `${more > 0 ? "Grow" : "Shrink"} it, which keeps the keys:`;
+    const healing = moment.cuts.links.length ? " and heals the network" : "";
+    const how = `${more > 0 ? "Grow" : "Shrink"} it, which keeps the keys${healing}:`;
     return wayBack(staying, moment) ?? { words: `${words} ${how}`, lines: [line], actions: [] };
   }
   // The size can change only while all members run.

@@ -24,7 +24,8 @@ import { list } from "./words.js";
  * @property {string} [shows] the panel to open
  * @property {number[]} [sizes] of the clusters to compare, in place of the picture
  * @property {(now: Moment, copies: Copies) => string} label of the button
- * @property {(now: Moment, cluster: Cluster) => Action[]} [run]
+ * @property {(before: Moment, cluster: Cluster, now?: Moment) => Action[]} [run] gets `now` if the user may have
+ *   begun without the button
  * @property {(now: Moment, before: Moment, copies: Copies) => Action[] | false} [writes] after `run`; false: not yet
  * @property {(now: Moment, before: Moment, copies: Copies, writes: Action[], history: History)
  *   => string | false | null} seen
@@ -42,6 +43,13 @@ const down = ({ members }) => members.filter(({ status }) => status !== "running
 const leaderOf = (moment) => moment.leader?.name ?? running(moment)[0];
 /** @type {(moment: Moment) => string[]} */
 const followers = (moment) => running(moment).filter((name) => name !== leaderOf(moment));
+
+/**
+ * Returns two members to fail. Any two teach the same, so those that the user has already failed come first.
+ * @type {(before: Moment, now?: Moment) => string[]}
+ */
+const twoToFail = (before, now = before) =>
+  [...new Set([...down(now), followers(before)[0], leaderOf(before)])].slice(0, 2);
 
 /** @type {Record<string, string[]>} */
 const VALUES = { city: ["Oslo", "Lima", "Rome", "Kyiv"], drink: ["tea", "milk", "juice"] };
@@ -232,8 +240,8 @@ export const SCREENS = [
     begins: { size: 4, down: 0 },
     hasFour: true,
     marks: ["follows", "tally", "seats"],
-    label: (now) => `Kill ${list([followers(now)[0], leaderOf(now)].sort())}, then write`,
-    run: (now) => [followers(now)[0], leaderOf(now)].map(kill),
+    label: (now) => `Kill ${list(twoToFail(now).sort())}, then write`,
+    run: (before, _cluster, now) => twoToFail(before, now).map(kill),
     writes: putWithOnly(2),
     leavesAllUp: true,
     seen: (now) =>

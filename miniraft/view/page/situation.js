@@ -132,15 +132,17 @@ export function followed(situation, now, isWriting = false) {
  * Says what has happened that no command can take back, or returns "".
  * @type {(situation: Situation, now: Moment) => string}
  */
-export function lastingChange({ names, away, awaited, isUnknown }, now) {
+export function lastingChange({ names, away, links, awaited, isUnknown }, now) {
   // A viewer that has just started does not know the members yet.
   if (isUnknown || !now.members.length) return "";
   const leaving = awaited.filter(({ command }) => command === "remove").map(({ member }) => member);
   const removed = names.filter((name) => !namesOf(now).includes(name) && !leaving.includes(name));
-  if (removed.length) return `The cluster has lost ${list(removed)} from its list of members.`;
+  // Under Compose, the command that changes the size also heals the network.
+  const healed = links.length && !now.cuts.links.length ? ", and the network has been healed" : "";
+  if (removed.length) return `The cluster has lost ${list(removed)} from its list of members${healed}.`;
   const added = namesOf(now).filter((name) => !names.includes(name));
   if (added.length > awaited.filter(({ command }) => command === "add").length) {
-    return `The cluster has gained ${list(added)}.`;
+    return `The cluster has gained ${list(added)}${healed}.`;
   }
   const dead = now.members.find((member) => away[member.name] === "pause" && fateOf(member) === "ended");
   const state = dead?.state === "unreachable" ? "stopped" : dead?.state;

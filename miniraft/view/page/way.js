@@ -61,11 +61,14 @@ export function isMisleading({ state }, writtenAt, moment, { requests }) {
 }
 
 /**
- * Whether a write still belongs to the present: it is open, or recent, and all that it names are members.
- * @type {(way: WritePath, ageMs: number, moment: Moment) => boolean}
+ * Whether a write still belongs to the present: it is open, or recent, and no member has left since. Without that
+ * member, it would seem to have been committed by another majority than it was.
+ * @type {(way: WritePath, ageMs: number, moment: Moment, membersThen: {name: string}[]) => boolean}
  */
-export const isCurrent = ({ entry, leader, state }, ageMs, { members }) =>
-  (state === "waiting" || ageMs <= NEWS_MS) && areListed([entry.origin, leader].filter(Boolean), members);
+export function isCurrent({ entry, leader, state }, ageMs, { members }, membersThen) {
+  const names = [entry.origin, leader, ...membersThen.map(({ name }) => name)].filter(Boolean);
+  return (state === "waiting" || ageMs <= NEWS_MS) && areListed(names, members);
+}
 
 /**
  * Returns the four stations of a write, each as its words and whether the write has passed it.

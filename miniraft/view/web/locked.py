@@ -30,7 +30,9 @@ def locked_page(command: str, *, has_secret: bool) -> str:
         "The secret in this address is wrong or out of date" if has_secret else "The web UI needs a secret"
     )
     if command:
-        advice = f"this command prints: <code>{html.escape(command)}</code>"
+        # The style sheet keeps each span on one line, so that no word breaks at a hyphen.
+        words = " ".join(f"<span>{html.escape(word)}</span>" for word in command.split(" "))
+        advice = f"this command prints: <code>{words}</code>"
     else:
         advice = "<b>miniraft view</b> has printed in its terminal."
     return _PAGE.format(problem=problem, advice=advice)

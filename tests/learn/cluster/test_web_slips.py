@@ -169,6 +169,36 @@ def test_the_introduction_takes_up_an_early_action_and_outlasts_a_change_of_the_
     wait_for_text(page, "#introduction .result", "3 of 4")
 
 
+def test_the_introduction_accepts_other_two_of_four_than_it_names(cluster, page, terminal):
+    def press(*labels):
+        for label in labels:
+            page.locator("#introduction").get_by_role("button", name=label).click()
+
+    prepare_scenario(page, "Split four members 2 + 2")
+    page.goto(cluster.urls["compose"])
+    page.locator("#scenario").select_option(label=INTRODUCTION)
+    press("Start the introduction")
+    for _ in range(9):
+        page.locator("#introduction .quiet:last-child").dispatch_event("click")  # "skip", even if hidden
+    assert page.locator("#introduction h3").inner_text() == "Two of four fail"
+    named = re.findall(r"n\d", wait_for_text(page, "#introduction .do", "then write"))
+    press("then write")
+    for name in sorted(set(terminal.states()) - set(named)):
+        terminal.type(f"docker compose kill {name}")
+    wait_for_text(page, "#introduction .result", f"{named[0]} and {named[1]} are only half")
+
+
+def test_four_members_may_be_split_in_another_way_than_the_step_names(page, terminal):
+    prepare_scenario(page, "Split four members 2 + 2")
+    run_step(page, 0)
+    line = wait_for_text(page, ".steps > li.next .line code", "partition")
+    leader, partner, third, fourth = re.findall(r"\bn\d\b", line)
+    terminal.type(f"miniraft cluster partition {leader},{third} {partner},{fourth}")
+    wait_for_text(page, ".steps > li.seen", "no leader on either side")
+    run_step(page, 2)
+    wait_for_text(page, ".steps > li.next", f"Write through {min(partner, fourth)}, on the other side.")
+
+
 def test_counts_that_have_begun_again_say_so(page):
     prepare_scenario(page, "Kill the leader")
     run_step(page, 0)
