@@ -22,8 +22,10 @@ import { ballotsOf, whyWords } from "./election.js";
 import { linesOf } from "./instructions.js";
 import { majorities } from "./majorities.js";
 import { preparation } from "./preparation.js";
+import { scenarios } from "./scenarios.js";
 import { SCREENS } from "./screens.js";
 import { lastingChange, situationOf, wayBack } from "./situation.js";
+import { hasEffect } from "./typed.js";
 import { isCurrent } from "./way.js";
 const given = JSON.parse(process.argv[2]);
 const history = new History(given.names, 0);
@@ -346,3 +348,14 @@ def test_an_old_write_is_no_news_when_a_member_catches_up(evaluate):
         for time, (name, entries) in enumerate(logs)
     ]
     assert evaluate("history.others.get('written').map(({ entry }) => entry.index)", records) == [2]
+
+
+@pytest.mark.parametrize(("paused", "is_typed"), [([], False), (["n2", "n3"], True)])
+def test_an_uncommitted_put_belongs_to_a_step_only_after_its_other_commands(evaluate, paused, is_typed):
+    """The put of the step before has the same key, and may get its OK before any log shows it."""
+    entry = {"index": 2, "term": 2, "operation": "put", "key": "colour"}
+    log = {"kind": "log", "member": "n1", "time": 200, "commit": 1, "entries": [entry]}
+    step = "scenarios.find(({ title }) => title === 'A write that reached a minority').steps[1]"
+    known = "{ ...known, others: ['n2', 'n3'] }"
+    effect = f"hasEffect({step}.run({known}).at(-1), {step}, {known}, {{ commit: 1 }})"
+    assert evaluate(effect, [*healthy(), log, *(gone(name, "silent") for name in paused)]) == is_typed
