@@ -199,6 +199,20 @@ def test_four_members_may_be_split_in_another_way_than_the_step_names(page, term
     wait_for_text(page, ".steps > li.next", f"Write through {min(partner, fourth)}, on the other side.")
 
 
+def test_another_split_counts_if_it_is_first_seen_after_the_election(cluster, browser, page, terminal):
+    prepare_scenario(page, "Split five members 3 + 2")
+    run_step(page, 0)
+    line = wait_for_text(page, ".steps > li.next .line code", "partition")
+    leader, partner, third, *rest = re.findall(r"\bn\d\b", line)
+    page.goto("about:blank")
+    terminal.type(f"miniraft cluster partition {leader},{third} {partner},{','.join(rest)}")
+    with contextlib.closing(browser.new_page()) as other:
+        other.goto(cluster.urls["local"])
+        wait_for_text(other, "#leads", re.compile(rf"^(?!{leader})n\d leads in"))
+    page.goto(cluster.urls["local"])
+    wait_for_text(page, ".steps > li.next:not(.astray)", "one of the three")
+
+
 def test_counts_that_have_begun_again_say_so(page):
     prepare_scenario(page, "Kill the leader")
     run_step(page, 0)
