@@ -30,14 +30,15 @@ class History(NamedTuple):
 
 def history_of(contents: Contents) -> History:
     """Reads all stored revisions. Raises one of READ_ERRORS."""
-    written = [KeyValue.FromString(value) for _, values in contents.runs(b"key") for value in values]
-    latest = {record.key: record for record in written}
-    # The record of a deletion has nothing but its key.
-    return History(
-        records={key: record for key, record in latest.items() if record.version},
-        puts={(record.key, record.mod_revision) for record in written if record.version},
-        compact_revision=compact_revision(contents),
-    )
+    history = History({}, set(), compact_revision(contents))
+    for _, values in contents.runs(b"key"):
+        for record in map(KeyValue.FromString, values):
+            if record.version:
+                history.records[record.key] = record
+                history.puts.add((record.key, record.mod_revision))
+            else:  # the record of a deletion has nothing but its key
+                history.records.pop(record.key, None)
+    return history
 
 
 def history_in(directory: Path) -> History:
