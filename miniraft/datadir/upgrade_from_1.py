@@ -40,8 +40,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.storage.log.recovery import RecoveredLog
-
-    Run = tuple[list[bytes], list[bytes]]  # keys, values
+    from miniraft.storage.runs import Run
 
 FORMAT = "miniraft 1\n"
 _ENTRY_HEADER = Struct("<QQBI")  # term, index, kind, length of the data

@@ -6,11 +6,12 @@ functions that are written in C. A run is small enough to stay in the CPU's cach
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
 RUN_PAIRS: Final = 128
 RUN_BYTES: Final = 128 << 10
@@ -37,8 +38,19 @@ def in_runs(pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[Run]:
         yield run
 
 
-def concatenate(keys: list[bytes], values: list[bytes]) -> bytes:
+def within(runs: Iterable[Run], start: bytes, end: bytes | None) -> Iterator[Run]:
+    """Yields the parts of sorted runs from `start` up to `end`. It reads no run after the one with `end`."""
+    for keys, values in runs:
+        first = bisect_left(keys, start)
+        stop = len(keys) if end is None else bisect_left(keys, end)
+        if first < stop:
+            yield keys[first:stop], values[first:stop]
+        if stop < len(keys):
+            return
+
+
+def concatenate(keys: Sequence[bytes], values: Sequence[bytes]) -> bytes:
     """Returns the first key, its value, the second key, its value, and so on."""
-    parts = keys + values
+    parts = [*keys, *values]
     parts[::2], parts[1::2] = keys, values
     return b"".join(parts)

@@ -2,7 +2,6 @@
 
 import sys
 
-from miniraft.storage import runs
 from miniraft.storage.keyspace import earlier_keys
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 
@@ -10,10 +9,10 @@ from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 def shorten_steps(monkeypatch, keys):
     """Makes a step `keys` keys long in all modules that have been imported."""
     for name, module in list(sys.modules.items()):
-        if name.startswith("miniraft.") and "STEP_KEYS" in vars(module):
-            monkeypatch.setattr(module, "STEP_KEYS", keys)
-    monkeypatch.setattr(earlier_keys, "_SEGMENT_CHANGES", keys + 1)
-    monkeypatch.setattr(runs, "RUN_PAIRS", keys)  # must fit into a segment
+        if name.startswith("miniraft."):
+            for constant in vars(module).keys() & {"STEP_KEYS", "RUN_PAIRS"}:
+                monkeypatch.setattr(module, constant, keys)
+    monkeypatch.setattr(earlier_keys, "_SEGMENT_CHANGES", keys + 1)  # a run must fit into a segment
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "kept_changes", 4 * keys)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 4 * keys)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "steps_at_once", 2)

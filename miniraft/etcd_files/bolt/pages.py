@@ -49,9 +49,6 @@ PAGE_NUMBER = struct.Struct("<Q")
 MAX_KEY_BYTES = 32768
 MAX_VALUE_BYTES = (1 << 31) - 2
 
-# The keys and the values of consecutive pairs, as two lists of equal length.
-Run = tuple[list[bytes], list[bytes]]
-
 _MAX_SPAN_BYTES = 1 << 30  # limit for a page and its overflow pages, which are read at once
 
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from mmap import mmap
 
-    from miniraft.etcd_files.bolt.pages import Run
+    from miniraft.storage.runs import Run
 
 _RUN_BYTES = 64 << 10
 

@@ -29,11 +29,12 @@ from miniraft.etcd_files.bolt.pages import (
     NO_FREELIST,
     PAGE_BYTES,
 )
+from miniraft.storage.runs import concatenate
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from miniraft.etcd_files.bolt.pages import Run
+    from miniraft.storage.runs import Run
 
 _LEAF_BYTES = 256 << 10  # minimum, except for a bucket's last leaf; each leaf has under a page of padding
 _MIN_CHILDREN = 2  # per branch page, even with long keys, so that each level is smaller than the last
@@ -68,7 +69,7 @@ def packed(run: Run) -> Packed:
         raise ValueError("bbolt cannot store an empty key")
     for before, after in pairwise(keys):
         _check_order(before, after)
-    return Packed(keys, [*map(len, values)], b"".join(chain.from_iterable(zip(keys, values, strict=True))))
+    return Packed(keys, [*map(len, values)], concatenate(keys, values))
 
 
 def write_database(

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.bolt.writer import Packed
+    from miniraft.storage.runs import Run
 
 _RUN_BYTES = 64 << 10
 

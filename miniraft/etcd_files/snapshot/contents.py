@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import mmap
 from contextlib import closing, contextmanager, suppress
-from itertools import chain, repeat, starmap
+from itertools import repeat, starmap
 from operator import sub
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -34,6 +34,7 @@ from miniraft.datadir.layout import is_own_directory, keyspace_file, received_fi
 from miniraft.etcd_files.bolt.pages import LEAF_ELEMENT
 from miniraft.etcd_files.bolt.reader import Database
 from miniraft.etcd_files.bolt.writer import Packed, packed, pages_needed
+from miniraft.storage.runs import concatenate
 from miniraft.storage.store import BUCKET_NAMES, StoreDamaged
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 
     from miniraft.common.progress import OnProgress
     from miniraft.datadir.keyspace.lmdb_file import Tables
-    from miniraft.etcd_files.bolt.pages import Run
+    from miniraft.storage.runs import Run
 
 MAX_REVISION = (1 << 63) - 1
 
@@ -340,7 +341,7 @@ class StoreContents(Contents):
                 return
             for keys, values in unchecked_runs(self._transaction, database):
                 stored = [*map(with_checksum, keys, values)]
-                yield keys, stored, b"".join(chain.from_iterable(zip(keys, stored, strict=True)))
+                yield keys, stored, concatenate(keys, stored)
         except lmdb.Error as error:
             raise _not_a_store(self.path, str(error)) from error
 

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from miniraft.common.progress import OnProgress
-    from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.snapshot.contents import Contents
+    from miniraft.storage.runs import Run
 
 # The new cluster has its own membership and cluster version.
 _SKIPPED_BUCKETS = {Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}

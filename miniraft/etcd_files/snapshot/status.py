@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -14,15 +13,15 @@ from miniraft.etcd_files.versions import STORAGE_VERSION_KEY
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
-from miniraft.storage.runs import concatenate, in_runs
+from miniraft.storage.runs import concatenate, in_runs, within
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.snapshot.contents import Contents
     from miniraft.storage.keyspace.hashes import RevisionHash
+    from miniraft.storage.runs import Run
 
 _KEY_BUCKET = BUCKET_NAMES[Bucket.KEY]
 _META_BUCKET = BUCKET_NAMES[Bucket.META]
@@ -119,13 +118,9 @@ class _SnapshotStore(MemoryStore):
         batches = (
             self._revisions_from(start) if bucket is Bucket.KEY else self._contents.runs(BUCKET_NAMES[bucket])
         )
-        for keys, values in batches:
-            first = bisect_left(keys, start)
-            stop = len(keys) if end is None else bisect_left(keys, end)
-            pairs = zip(keys[first:stop], values[first:stop], strict=True)
+        for keys, values in within(batches, start, end):
+            pairs = zip(keys, values, strict=True)
             yield from in_runs(pair for pair in pairs if pair[0] not in self._deleted)
-            if stop < len(keys):
-                return
 
     def _revisions_from(self, start: bytes) -> Iterator[Run]:
         """Yields batches of the bucket `key` that cover `start` onward, resuming the last scan if possible.

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from miniraft.common.progress import OnProgress
-    from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.snapshot.contents import Contents
+    from miniraft.storage.runs import Run
 
 SLOW_BYTES = 64 << 20  # a step on this much data takes long enough to be announced
 _META_BYTES = 128 << 10  # two pages of the largest size

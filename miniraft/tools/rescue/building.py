@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
     from miniraft.common.progress import OnProgress
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-    from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.versions import Release
+    from miniraft.storage.runs import Run
     from miniraft.tools.rescue.evidence import Evidence, SalvagedData, State
     from miniraft.tools.rescue.judging.diagnosis import Finding
     from miniraft.tools.rescue.judging.plans import Plan
