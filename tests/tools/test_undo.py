@@ -297,6 +297,17 @@ def test_after_a_compaction_it_says_where_to_look(operator):
     assert "miniraft open BACKUP --log COPY" in err
 
 
+def test_the_advice_on_compacted_values_comes_right_after_their_mention(operator):
+    operator.client.compact(operator.client.put("later/gone", "1").revision)
+    operator.client.delete("later/gone")
+    done = run_ours("history", "later/gone", environment={"ETCDCTL_ENDPOINTS": operator.address})
+    compacted, if_needed, on_variables, _, command = done.error_text.splitlines()[-5:]
+    assert "older values are gone" in compacted
+    assert if_needed.startswith("If you need those, follow")
+    assert on_variables.startswith("The commands below need")
+    assert command.startswith("  miniraft revert later/gone")
+
+
 @pytest.mark.parametrize(
     ("line", "code", "said"),
     [

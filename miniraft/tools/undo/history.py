@@ -288,12 +288,12 @@ class _Findings:
                 f"The history is compacted at revision {compact_revision}: "
                 "older values are gone, and a deletion up to then may have left no trace."
             )
+            if self._accident.first > compact_revision:  # otherwise the advice says where to look
+                yield 'If you need those, follow "I deleted something" (docs/operating/undo.md) at once.'
 
     def advice(self, call: Invocation, compact_revision: int) -> Iterator[str]:
         selection = self._selection
         if self._accident.first > compact_revision:
-            if compact_revision:
-                yield 'If you need those, follow "I deleted something" (docs/operating/undo.md) at once.'
             if not selection.namespace:
                 yield from self._earlier_deletions(call, compact_revision)
             yield from self._way_back(call)
