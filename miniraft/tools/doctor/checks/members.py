@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 _START = (
     "Start the member again, on its data directory: for instance with 'systemctl restart etcd', 'docker"
-    " start' or 'miniraft cluster restart'. It catches up by itself. If it exits, its log says why:"
-    " 'miniraft doctor --from-log FILE'."
+    " start CONTAINER' or 'miniraft cluster restart MEMBER'. It catches up by itself. If it exits, its log"
+    " says why: 'miniraft doctor --from-log FILE'."
 )
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
