@@ -105,10 +105,13 @@ def test_etcdutl_py_takes_a_directory_with_an_archive_and_leaves_nothing_behind(
 
 
 @pytest.mark.parametrize("kind", [tarfile.GNUTYPE_LONGNAME, tarfile.XHDTYPE])
-def test_a_huge_tar_header_is_refused_before_it_is_read(tmp_path, kind):
+def test_a_huge_tar_header_is_refused(tmp_path, kind):
     header = tarfile.TarInfo("x")
     header.size, header.type = packed.MAX_TAR_HEADER_BYTES + 1, kind
-    (tmp_path / "backup.tar").write_bytes(header.tobuf(tarfile.GNU_FORMAT))
+    with (tmp_path / "backup.tar").open("wb") as file:
+        file.write(header.tobuf(tarfile.GNU_FORMAT))
+        # Some Pythons read a header in pieces, and would find a shorter file cut off before they reach the limit.
+        file.truncate(file.tell() + header.size)
     with pytest.raises(SnapshotError, match="headers have more than 32 MiB"):
         packed.unpacked(tmp_path / "backup.tar", tmp_path)
 
