@@ -51,6 +51,6 @@ def within(runs: Iterable[Run], start: bytes, end: bytes | None) -> Iterator[Run
 
 def concatenate(keys: Sequence[bytes], values: Sequence[bytes]) -> bytes:
     """Returns the first key, its value, the second key, its value, and so on."""
-    parts = [*keys, *values]
+    parts = [*keys, *keys]  # sized by the keys alone, so that any other number of values raises a ValueError
     parts[::2], parts[1::2] = keys, values
     return b"".join(parts)
