@@ -106,14 +106,32 @@ def compare_the_survivors(cluster, report):
     """n2 waits, and has a write that n3 lacks."""
     assert "--lost" not in report
     report_with(cluster, f"{DOCTOR} --lost=n1", "docker.md#quorum-loss")
-    must_work(cluster, "docker compose stop")
-    outputs = [
-        paste(cluster, recipe("docker.md", "rescue data").replace("n2", name)) for name in ("n2", "n3")
-    ]
-    newer, older = (int(re.search(r": revision (\d+)", output.stdout)[1]) for output in outputs)
+    newer, older = stop_and_read_revisions(cluster, "n2", "n3")
     assert newer > older
     follow_the_link(cluster, report)
     assert cluster.get("n3", "late") == "write"
+
+
+def declare_lost_and_compare_two_of_five(cluster, report):
+    """n2 and n5 both answer, but their status cannot show which has the later writes."""
+    stop, doctor = commands_in(report)[1]
+    must_work(cluster, stop)
+    report = report_with(cluster, doctor, "n2 and n5 have survived", "docker.md#quorum-loss")
+    assert commands_in(report) == ([], [])
+    of_n2, of_n5 = stop_and_read_revisions(cluster, "n2", "n5")
+    assert of_n2 == of_n5
+
+    script = recipe("docker.md", "force-new-cluster")
+    (line,) = re.findall(r".* n3 .*\n", script)
+    script = script.replace(line, "".join(line.replace("n3", name) for name in ("n3", "n4", "n5")))
+    both_files = f"-f {ROOT}/docker-compose.yml -f {ROOT}/docker-compose.five.yml"
+    must_work(cluster, script.replace("compose up", f"compose {both_files} up"))
+
+
+def stop_and_read_revisions(cluster, *names):
+    must_work(cluster, "docker compose stop")
+    outputs = [paste(cluster, recipe("docker.md", "rescue data").replace("n2", name)) for name in names]
+    return [int(re.search(r": revision ([\d,]+)", output.stdout)[1].replace(",", "")) for output in outputs]
 
 
 def start_the_added_member_and_shrink(cluster, report):
@@ -162,7 +180,8 @@ ROWS = [
     Row(5, "wipe n4 n5", f"{HAS_LEADER}n4 does not.*n5 does not"),
     Row(5, "wipe n1 n4", f"{HAS_LEADER}n1 does not.*n4 does not", declare_lost),
     Row(5, "dc kill n4; dc run --rm certs", "has 4 voting members"),
-    Row(5, "wipe n1 n2 n3", NO_LEADER, declare_lost),
+    Row(5, "wipe n1 n3 n4", NO_LEADER, declare_lost_and_compare_two_of_five),
+    Row(5, "wipe n1 n2 n3 n4", NO_LEADER, declare_lost),
 ]
 
 
