@@ -13,9 +13,9 @@ from tests.support.free_ports import free_port
 
 
 @asynccontextmanager
-async def fake_peer(url, reply):
+async def fake_peer(url, reply, tls=None):
     """A member's peer API that answers Describe, and nothing else."""
-    listener = Listener(PeerServer(lambda: reply, TlsOptions()), [url])
+    listener = Listener(PeerServer(lambda: reply, tls or TlsOptions()), [url], tls)
     await listener.start()
     yield
     await listener.stop(1)

@@ -10,8 +10,11 @@ from google.protobuf.message import DecodeError
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
+from miniraft.server.network.calls import CallError
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, MEMBER_MESSAGE_BYTES, SERVICE, dial, prepare
+from miniraft.server.peers.handshake import PeerRefusal
+from miniraft.server.tls.handshake import HandshakeRefused
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -23,6 +26,14 @@ if TYPE_CHECKING:
 
 class PeerSilentError(PeerUnreachableError):
     """A peer has neither answered nor refused in time. It may be slow rather than down."""
+
+
+class PeerRefusingError(PeerUnreachableError):
+    """A member runs at the URL, and has refused the caller."""
+
+
+class PeerNotAllowedError(PeerUnreachableError):
+    """The caller has refused a valid certificate for the URL, by its allowed names or its revocation list."""
 
 
 class QuestionChannel:
@@ -107,10 +118,20 @@ async def describe_peer(
     except (EtcdError, OSError) as error:
         silent = isinstance(error, TimeoutError) and not str(error)
         failure = TimeoutError(f"no answer within {timeout_ms} ms") if silent else error
-        kind = PeerSilentError if isinstance(error, TimeoutError) else PeerUnreachableError
-        raise kind(await explain_failure(url, failure, tls)) from None
+        raise _kind_of(error)(await explain_failure(url, failure, tls)) from None
     except (ValueError, DecodeError) as error:
         raise PeerUnreachableError(f"cannot query {url}: {error}") from error
     finally:
         if connection is not None:
             connection.close()
+
+
+def _kind_of(failure: Exception) -> type[PeerUnreachableError]:
+    if isinstance(failure, TimeoutError):
+        return PeerSilentError
+    if isinstance(failure, HandshakeRefused):
+        return PeerNotAllowedError
+    # Any other error status may come from a proxy whose member is down.
+    if isinstance(failure, CallError) and isinstance(PeerRefusal.read(failure), PeerRefusal):
+        return PeerRefusingError
+    return PeerUnreachableError

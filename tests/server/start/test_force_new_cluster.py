@@ -26,8 +26,10 @@ from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
 from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
 from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags
+from tests.support.certificates import CertificateAuthority
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux
+from tests.support.resolver import Resolver
 from tests.support.servers import as_asyncio, single_config
 from tests.support.slow_peers import busy_peer, dropped_packets, fake_peer, paused_process, waits
 from tests.support.waiting import eventually
@@ -120,9 +122,9 @@ def forced(m1):
     return bootstrap_by_flags(replace(m1.config, force_new_cluster=True), m1.directory)
 
 
-async def formed(tmp_path):
+async def formed(tmp_path, **changes):
     """The directory of m1, which has formed a cluster of two with m2."""
-    m1 = StartingMember(tmp_path)
+    m1 = StartingMember(tmp_path, **changes)
     m1.close(await m1.start())
     m1.directory = DataDirectory(tmp_path / "m1")
     return m1
@@ -187,6 +189,72 @@ def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_pat
     text = asyncio.run(scenario())
     assert ("flag" in text, "--" in text, "the file" in text) == (not is_by_file, not is_by_file, is_by_file)
     assert "does-not-start.md" in text, "it may be a proxy that cannot be stopped"
+
+
+def tls_of_m1_and_m2(tmp_path):
+    """m2 accepts m1's certificate only from an address that the name m1.test has."""
+    authority = CertificateAuthority(tmp_path)
+    m1, m2 = authority.issue("m1", ("m1.test",)), authority.issue("m2", ("127.0.0.1",))
+    common = TlsOptions(trusted_ca_file=authority.cert_file, require_client_certificate=True)
+    return (
+        replace(common, client_cert_file=m1.cert_file, client_key_file=m1.key_file),
+        replace(common, cert_file=m2.cert_file, key_file=m2.key_file),
+    )
+
+
+@pytest.mark.parametrize(
+    ("changes", "evidence"),
+    [
+        ({}, "peer IP 127.0.0.1 is not covered"),
+        ({"allowed_common_names": ("another",)}, "is not allowed for a member"),
+        ({"crl_file": "missing.crl"}, "without this list"),
+    ],
+    ids=["m2 refuses the address", "m1 refuses the name", "m1 lacks its revocation list"],
+)
+def test_a_member_is_not_lost_because_a_valid_certificate_is_refused(
+    tmp_path, monkeypatch, changes, evidence
+):
+    async def scenario():
+        m1 = await formed(tmp_path, scheme_of_m2="https")
+        own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
+        config = replace(m1.config, force_new_cluster=True)
+        async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
+            with pytest.raises(BootstrapError, match=f"seems to run: .*{evidence}"):
+                await bootstrap(config, m1.directory, replace(own_tls, **changes), ByFlags())
+        assert m1.directory.read_identity().lineage == 0
+        m1.close()
+
+    Resolver(monkeypatch)
+    monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatch, logged, has_data):
+    async def scenario():
+        m1 = await formed(tmp_path, scheme_of_m2="https")
+        own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
+        config = replace(m1.config, force_new_cluster=True)
+        reply = m1.description() if has_data else DescribeReply(member_name="m2", is_empty=True)
+        async with fake_peer(m1.urls["m2"], reply, peer_tls):
+            starting = asyncio.create_task(bootstrap(config, m1.directory, own_tls, ByFlags()))
+            await eventually(lambda: waits(logged) or starting.done())
+            assert waits(logged) == ["m2"]
+            resolver.hosts["m1.test"] = ["127.0.0.1"]
+            if has_data:
+                with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}"):
+                    await starting
+            started = None if has_data else await starting
+        assert bool(m1.directory.read_identity().lineage) != has_data
+        m1.close(started)
+
+    resolver = Resolver(monkeypatch)
+    resolver.hosts["m1.test"] = ["127.0.0.9"]
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+    monkeypatch.setattr("miniraft.server.start.presence._LATER_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
 
 
 def with_flags_of_m2(m1):
