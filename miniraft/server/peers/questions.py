@@ -13,7 +13,7 @@ from miniraft.pb import peer_pb2
 from miniraft.server.network.calls import CallError
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, MEMBER_MESSAGE_BYTES, SERVICE, dial, prepare
-from miniraft.server.peers.handshake import PeerRefusal
+from miniraft.server.peers.handshake import START_KEY, PeerRefusal
 from miniraft.server.tls.handshake import HandshakeRefused
 
 if TYPE_CHECKING:
@@ -29,7 +29,11 @@ class PeerSilentError(PeerUnreachableError):
 
 
 class PeerRefusingError(PeerUnreachableError):
-    """A member runs at the URL, and has refused the caller."""
+    """A member runs at the URL, and has refused the caller. That member may be the caller itself."""
+
+    def __init__(self, text: str, start_id_hex: bytes) -> None:
+        super().__init__(text)
+        self.start_id_hex = start_id_hex  # empty unless that member is starting
 
 
 class PeerNotAllowedError(PeerUnreachableError):
@@ -118,7 +122,7 @@ async def describe_peer(
     except (EtcdError, OSError) as error:
         silent = isinstance(error, TimeoutError) and not str(error)
         failure = TimeoutError(f"no answer within {timeout_ms} ms") if silent else error
-        raise _kind_of(error)(await explain_failure(url, failure, tls)) from None
+        raise _unreachable(error, await explain_failure(url, failure, tls)) from None
     except (ValueError, DecodeError) as error:
         raise PeerUnreachableError(f"cannot query {url}: {error}") from error
     finally:
@@ -126,12 +130,12 @@ async def describe_peer(
             connection.close()
 
 
-def _kind_of(failure: Exception) -> type[PeerUnreachableError]:
+def _unreachable(failure: Exception, text: str) -> PeerUnreachableError:
     if isinstance(failure, TimeoutError):
-        return PeerSilentError
+        return PeerSilentError(text)
     if isinstance(failure, HandshakeRefused):
-        return PeerNotAllowedError
+        return PeerNotAllowedError(text)
     # Any other error status may come from a proxy whose member is down.
     if isinstance(failure, CallError) and isinstance(PeerRefusal.read(failure), PeerRefusal):
-        return PeerRefusingError
-    return PeerUnreachableError
+        return PeerRefusingError(text, dict(failure.metadata).get(START_KEY, b""))
+    return PeerUnreachableError(text)

@@ -18,6 +18,7 @@ from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster, wr
 from miniraft.member.start.restore import restore_member
 from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
+from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.server import RunningServer, StartError, start_server
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
@@ -251,9 +252,51 @@ def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatc
 
     resolver = Resolver(monkeypatch)
     resolver.hosts["m1.test"] = ["127.0.0.9"]
+    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
     monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     monkeypatch.setattr("miniraft.server.start.presence._LATER_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
+
+
+def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp_path, monkeypatch, logged):
+    async def scenario():
+        m1 = await formed(tmp_path, scheme_of_m2="https")
+        own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
+        config = replace(m1.config, force_new_cluster=True)
+        async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
+            starting = asyncio.create_task(bootstrap(config, m1.directory, own_tls, ByFlags()))
+            await eventually(lambda: waits(logged))
+        await eventually(lambda: any("refuses connections" in text for text in failures))
+        resolver.hosts["m1.test"] = ["127.0.0.1"]
+        async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
+            with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}"):
+                await starting
+        m1.close()
+
+    async def explain_and_note(*arguments):
+        failures.append(await explain_failure(*arguments))
+        return failures[-1]
+
+    resolver, failures = Resolver(monkeypatch), []
+    monkeypatch.setattr("miniraft.server.peers.questions.explain_failure", explain_and_note)
+    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
+
+
+def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged):
+    async def scenario():
+        m1 = await formed(tmp_path, scheme_of_m2="https")
+        own_tls, listening_tls = tls_of_m1_and_m2(tmp_path)
+        config = replace(m1.config, force_new_cluster=True)
+        async with fake_peer(m1.urls["m2"], DescribeReply(start_id=b"\0\xff"), listening_tls):
+            m1.close(await bootstrap(config, m1.directory, own_tls, ByFlags(), start_id=b"\0\xff"))
+        assert f"{m1.urls['m2']} leads to this process" in [fields.get("reason") for _, _, fields in logged]
+
+    Resolver(monkeypatch)
+    monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     asyncio.run(scenario())
 
 
