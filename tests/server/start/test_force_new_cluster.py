@@ -267,6 +267,7 @@ def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp
         async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
             starting = asyncio.create_task(bootstrap(config, m1.directory, own_tls, ByFlags()))
             await eventually(lambda: waits(logged))
+            failures.clear()  # the first start has found no m2 either
         await eventually(lambda: any("refuses connections" in text for text in failures))
         resolver.hosts["m1.test"] = ["127.0.0.1"]
         async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
