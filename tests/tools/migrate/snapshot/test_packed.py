@@ -110,7 +110,7 @@ def test_a_huge_tar_header_is_refused(tmp_path, kind):
     header.size, header.type = packed.MAX_TAR_HEADER_BYTES + 1, kind
     with (tmp_path / "backup.tar").open("wb") as file:
         file.write(header.tobuf(tarfile.GNU_FORMAT))
-        # Some Pythons read a header in pieces, and would find a shorter file cut off before they reach the limit.
+        # Some Pythons read a header in pieces, and would call a shorter file cut off before the limit.
         file.truncate(file.tell() + header.size)
     with pytest.raises(SnapshotError, match="headers have more than 32 MiB"):
         packed.unpacked(tmp_path / "backup.tar", tmp_path)
