@@ -58,6 +58,16 @@ def test_only_an_intel_mac_is_kept_from_the_versions_that_have_no_wheel_there():
     assert refused("darwin", "arm64") == refused("linux", "x86_64") == set()
 
 
+def test_the_image_is_not_pinned_to_the_older_versions_of_an_intel_mac():
+    lines = (Path(__file__).parents[1] / "constraints.txt").read_text().splitlines()
+    pins = [Requirement(line) for line in lines if line.startswith(("bcrypt==", "cryptography=="))]
+    linux = {"sys_platform": "linux", "platform_machine": "x86_64"}
+    mac = {"sys_platform": "darwin", "platform_machine": "x86_64"}
+    on_linux = [pin for pin in pins if not pin.marker or pin.marker.evaluate(linux)]
+    assert [pin.name for pin in on_linux] == ["bcrypt", "cryptography"]
+    assert [pin.name for pin in on_linux if not pin.marker or pin.marker.evaluate(mac)] == []
+
+
 def test_without_grpcio_its_transport_is_refused(monkeypatch):
     monkeypatch.setitem(sys.modules, "grpc", None)
     with pytest.raises(ValueError, match="grpcio is not installed: leave out transport="):
