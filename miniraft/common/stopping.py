@@ -11,16 +11,18 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from miniraft.common.system import die_of
+from miniraft.common.system import IS_WINDOWS, die_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 _SIGNALS = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP") if hasattr(signal, name)]
+_RESEND_SECONDS = 0.1  # by then, the main thread has left the code that discarded the exception
 
 
 @contextmanager
@@ -31,14 +33,29 @@ def cleaning_up_before_stopping() -> Iterator[None]:
     are nested, the outermost one ends the process. Outside the main thread, this does nothing.
     """
     received: list[int] = []
+    raised: SystemExit | None = None
 
     def stop(number: int, _frame: object) -> None:
-        if not received:  # a second signal must not interrupt the cleanup
+        nonlocal raised
+        if raised is None:  # a second signal must not interrupt the cleanup
             received.append(number)
-            raise SystemExit(128 + number)
+            raised = SystemExit(128 + number)
+            raise raised
 
+    def resend(discarded: BaseException | None) -> bool:
+        nonlocal raised
+        if isinstance(discarded, KeyboardInterrupt):
+            _send_later(signal.SIGINT)
+            return True
+        if raised is not None and discarded is raised:
+            _send_later(received[0])
+            raised = None
+            return True
+        return False
+
+    numbers = [number for number in _SIGNALS if signal.getsignal(number) == signal.SIG_DFL]
     try:
-        with _handling([number for number in _SIGNALS if signal.getsignal(number) == signal.SIG_DFL], stop):
+        with _recovering_discarded(resend), _handling(numbers, stop):
             yield
     finally:
         if received:
@@ -63,6 +80,37 @@ def stopping_as_if_killed(clean_up: Callable[[], object]) -> Iterator[None]:
 
     with _handling([number for number in _SIGNALS if signal.getsignal(number) != signal.SIG_IGN], stop):
         yield
+
+
+@contextmanager
+def _recovering_discarded(recover: Callable[[BaseException | None], bool]) -> Iterator[None]:
+    """Passes each exception that Python discards to `recover`, and reports it as usual if that returns False.
+
+    A signal's handler runs wherever the main thread happens to be. That may be a `__del__` method or the
+    callback of a weak reference, such as the one that ends every import. No exception gets out of those, so
+    the command would carry on as if there had been no signal.
+    """
+    if IS_WINDOWS or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    earlier_hook = sys.unraisablehook
+
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
+        if not recover(unraisable.exc_value):
+            earlier_hook(unraisable)
+
+    sys.unraisablehook = hook
+    try:
+        yield
+    finally:
+        sys.unraisablehook = earlier_hook
+
+
+def _send_later(number: int) -> None:
+    """Sends a signal to the main thread soon. If it came at once, its exception would be discarded again."""
+    timer = threading.Timer(_RESEND_SECONDS, signal.pthread_kill, (threading.main_thread().ident, number))
+    timer.daemon = True
+    timer.start()
 
 
 @contextmanager

@@ -115,13 +115,40 @@ def test_nohup_is_respected_and_a_second_signal_does_not_interrupt_the_cleanup()
     assert (done.returncode, done.stdout) == (-signal.SIGTERM, "ignored\ncleaned up\n")
 
 
+_SIGNAL_IN_A_FINALIZER = """
+import signal, sys, time
+from miniraft.common.stopping import cleaning_up_before_stopping
+class Broken:
+    def __del__(self):
+        raise ValueError("another error")
+class Interrupted:
+    def __del__(self):
+        signal.raise_signal(signal.Signals[sys.argv[1]])
+with cleaning_up_before_stopping(), cleaning_up_before_stopping():
+    try:
+        Broken()
+        Interrupted()
+        time.sleep(3600)
+    finally:
+        print("cleaned up", flush=True)
+"""
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
+def test_a_signal_stops_the_command_even_where_python_discards_exceptions(name):
+    done = python(_SIGNAL_IN_A_FINALIZER, name)
+    assert (done.returncode, done.stdout) == (-signal.Signals[name], "cleaned up\n")
+    assert done.stderr.count("Exception ignored") == 1
+    assert "ValueError: another error" in done.stderr
+
+
 def test_the_handlers_are_restored_and_any_thread_may_write():
     def handler_afterwards():
         with cleaning_up_before_stopping():
             pass
-        return signal.getsignal(signal.SIGTERM)
+        return signal.getsignal(signal.SIGTERM), sys.unraisablehook
 
-    before = signal.getsignal(signal.SIGTERM)
+    before = signal.getsignal(signal.SIGTERM), sys.unraisablehook
     with ThreadPoolExecutor() as pool:
         assert pool.submit(handler_afterwards).result() == handler_afterwards() == before
 
