@@ -45,8 +45,11 @@ def cleaning_up_before_stopping() -> Iterator[None]:
     def resend(discarded: BaseException | None) -> bool:
         nonlocal raised
         if isinstance(discarded, KeyboardInterrupt):
-            _send_later(signal.SIGINT)
-            return True
+            # SIGINT may be ignored, as in the background, while the program treats SIGTERM like Ctrl-C.
+            for number in (signal.SIGINT, *_SIGNALS):
+                if signal.getsignal(number) is signal.default_int_handler:
+                    _send_later(number)
+                    return True
         if raised is not None and discarded is raised:
             _send_later(received[0])
             raised = None

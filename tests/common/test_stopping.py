@@ -142,6 +142,17 @@ def test_a_signal_stops_the_command_even_where_python_discards_exceptions(name):
     assert "ValueError: another error" in done.stderr
 
 
+def test_a_discarded_sigterm_that_acts_as_ctrl_c_stops_a_command_in_the_background():
+    as_rescue = """
+import signal
+signal.signal(signal.SIGINT, signal.SIG_IGN)
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+"""
+    done = python(as_rescue + _SIGNAL_IN_A_FINALIZER, "SIGTERM")
+    assert done.stdout == "cleaned up\n"
+    assert done.stderr.endswith("KeyboardInterrupt\n")
+
+
 def test_the_handlers_are_restored_and_any_thread_may_write():
     def handler_afterwards():
         with cleaning_up_before_stopping():
