@@ -10,7 +10,7 @@ from miniraft.errors import NoLeader, NoSpace, ServerStopped
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.lock_pb2 import LockRequest
 from miniraft.pb.observer_pb2 import CutRequest
-from tests.api.test_direct import LOCK, PUT, RANGE, Client
+from tests.api.direct_client import LOCK, PUT, RANGE, Client
 
 WRITE, READ = rpc.PutRequest(key=b"k"), rpc.RangeRequest(key=b"k", serializable=True)
 

@@ -7,7 +7,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.steps import STEP_KEYS
-from tests.api.services.test_observer import Cluster, Viewer
+from tests.api.observed_cluster import ObservedCluster, Viewer
 
 KEY = b"secret"
 READ_ALL = Permission(permType=Permission.READ, key=b"a", range_end=b"z")
@@ -19,7 +19,7 @@ REVOCATIONS = {
 }
 
 
-class Users(Cluster):
+class Users(ObservedCluster):
     """Three members with the users root and ada, who may read. `late` is a follower."""
 
     def __init__(self):

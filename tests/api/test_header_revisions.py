@@ -12,8 +12,8 @@ from miniraft.member.maintenance import corruption_checks
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest
-from tests.api.responses.test_long_requests import ALL, FEW, LISTING, SHORT_STEP, Filled
-from tests.api.test_permission_order import BY_NAME
+from tests.api.direct_client import BY_NAME
+from tests.api.responses.filled_member import ALL, FEW, LISTING, SHORT_STEP, Filled
 from tests.member.driven import DrivenCluster
 from tests.storage.keyspace.helpers import put
 from tests.support.short_steps import shorten_steps

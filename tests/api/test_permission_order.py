@@ -5,7 +5,6 @@ import base64
 import bcrypt
 import pytest
 
-from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import InlineFuture
 from miniraft.errors import (
     AuthFailed,
@@ -21,11 +20,10 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission, Role
 from miniraft.storage.steps import STEP_KEYS
 from miniraft.storage.store import Bucket
-from tests.api.test_direct import Client
+from tests.api.direct_client import BY_NAME, Client
 from tests.storage.keyspace.helpers import delete_keys, put
 from tests.support.memory_service import resolved
 
-BY_NAME = {operation.path.rpartition(".")[2]: operation for operation in OPERATIONS}
 KEY = {"key": b"e/1"}
 LOCAL_KEY = KEY | {"serializable": True}
 CHANGES = [

@@ -8,7 +8,7 @@ from miniraft.api.services.observer import MAX_SAMPLES
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.services.test_observer import Cluster
+from tests.api.observed_cluster import ObservedCluster
 
 SAMPLE = "/miniraft.observer.Observer/Sample"
 
@@ -40,7 +40,7 @@ def test_prefixes(key, depth, expected):
 
 
 def test_only_the_requests_during_a_sample_count_and_a_transaction_by_what_it_writes():
-    cluster = Cluster()
+    cluster = ObservedCluster()
     cluster.put(b"/before/a")
     _, answers = begin(cluster)
     nested = {"request_txn": {"failure": [{"request_put": {"key": b"/written/a"}}]}}
@@ -56,7 +56,7 @@ def test_only_the_requests_during_a_sample_count_and_a_transaction_by_what_it_wr
 
 
 def test_tables_are_bounded_and_lose_no_request():
-    cluster = Cluster()
+    cluster = ObservedCluster()
     _, answers = begin(cluster, depth=0)
     for number in range(MAX_ROWS + 50):
         name = str(number).encode()
@@ -68,7 +68,7 @@ def test_tables_are_bounded_and_lose_no_request():
 
 
 def test_samples_are_bounded_and_counting_ends_with_the_last():
-    cluster = Cluster()
+    cluster = ObservedCluster()
     api = cluster.leader.process.api
     assert cluster.ask(SAMPLE, pb.SampleRequest(duration_ms=60_001)).code == Code.INVALID_ARGUMENT
     calls = [begin(cluster)[0] for _ in range(MAX_SAMPLES)]

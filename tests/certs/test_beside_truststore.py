@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from miniraft.server.tls.context import TlsOptions
-from tests.certs.test_chains import ANY, write_chain
+from tests.certs.chains import ANY, write_chain
 from tests.support.client_api import served
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS

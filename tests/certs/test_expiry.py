@@ -14,11 +14,11 @@ from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start.early_warnings import EarlyWarnings
 from miniraft.tools.doctor.checks.certificates import expiry
 from miniraft.tools.doctor.facts import Seen
-from tests.certs.test_chains import CA, LOCALHOST, NOW, Certificate
-from tests.certs.test_renewal import certs
+from tests.certs.chains import CA, LOCALHOST, NOW, Certificate
+from tests.certs.files import certs
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
-from tests.tools.doctor.test_doctor_checks import cluster
+from tests.tools.doctor.healthy_facts import cluster
 
 ROOT = Certificate("root", None, [CA], days=(-900, 900))
 MIDDLE = Certificate("middle", ROOT, [CA], days=(-900, 2))

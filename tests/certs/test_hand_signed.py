@@ -13,13 +13,10 @@ from miniraft.certs import CertificateError
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
 from miniraft.certs.issue import new_key
-from tests.certs.test_renewal import certs, content, expires_soon, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import MAIL, NAMES, URI, certs, content, expires_soon, read, sign, without_syncs  # noqa: F401 (a fixture)
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
 
-URI = x509.UniformResourceIdentifier("spiffe://example/app")
-MAIL = x509.RFC822Name("ops@example.test")
-NAMES = x509.SubjectAlternativeName([URI, x509.DNSName("app.example"), MAIL])
 PRIVATE = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.99999.1"), b"\x05\x00")
 USAGE = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])
 NAMES_TWICE = b"\x06\x03\x55\x1d\x25", b"\x06\x03\x55\x1d\x11"  # the usage becomes a second list of names
@@ -29,39 +26,6 @@ NAMES_TWICE = b"\x06\x03\x55\x1d\x25", b"\x06\x03\x55\x1d\x11"  # the usage beco
 def directory(tmp_path):
     certs(tmp_path, "--member=n1")
     return tmp_path
-
-
-def read(directory, file):
-    return CertificateDirectory(directory).certificate(f"{file}.crt")
-
-
-def sign(directory, file, subject, *extensions, days=5, edit=None, key=None):
-    """Signs a certificate as another program would. `edit` replaces some bytes by as many others."""
-    files, key, now = CertificateDirectory(directory), key or new_key(), datetime.now(UTC)
-    ca = "peer-ca" if file.endswith("-peer") else "ca"
-    builder = x509.CertificateBuilder(
-        read(directory, ca).subject,
-        x509.Name.from_rfc4514_string(subject),
-        key.public_key(),
-        x509.random_serial_number(),
-        now - timedelta(days=1),
-        now + timedelta(days=days),
-    )
-    for extension in (*extensions, x509.SubjectKeyIdentifier.from_public_key(key.public_key())):
-        builder = builder.add_extension(extension, critical=extension is NAMES)
-    ca_key = files.key(f"{ca}.key")
-    signed = builder.sign(ca_key, hashes.SHA256())
-    if edit:
-        assert signed.tbs_certificate_bytes.count(edit[0]) == 1
-        edited = signed.tbs_certificate_bytes.replace(*edit)
-        signature = b""
-        while len(signature) != len(signed.signature):  # so that all lengths stay right
-            signature = ca_key.sign(edited, signed.signature_algorithm_parameters)
-        encoded = signed.public_bytes(Encoding.DER).replace(signed.tbs_certificate_bytes, edited)
-        signed = x509.load_der_x509_certificate(encoded.replace(signed.signature, signature))
-    files.write_key(f"{file}.key", key, replace=True)
-    files.write_certificate(f"{file}.crt", signed, replace=True)
-    return signed
 
 
 def fields(certificate):

@@ -5,46 +5,23 @@ import os
 import random
 import re
 import stat
-from datetime import UTC, datetime, timedelta
 
 import pytest
-from click.testing import CliRunner
 from cryptography import x509
 
 from miniraft.certs import CertificateError
-from miniraft.certs.__main__ import command
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames, general_name
 from miniraft.compose.certificates import issue
+from tests.certs.files import certs, content, expires_soon, without_syncs  # noqa: F401 (a fixture)
 from tests.support.requirements import require
 
 MEMBERS = ("n1", "n2", "client-side")
 HOSTS = ("10.0.0.1", "10.0.0.2", "fd00::1", "a.example", "*.b.example")
 
 
-@pytest.fixture(autouse=True)
-def without_syncs(monkeypatch):
-    monkeypatch.setattr("miniraft.common.system.sync", lambda _: None)
-    monkeypatch.setattr("miniraft.common.system.sync_name", lambda _: None)
-
-
-def certs(directory, *words):
-    """Returns the warnings. Raises CertificateError."""
-    result = CliRunner().invoke(command, [f"--out={directory}", "--quiet", *words], catch_exceptions=False)
-    assert result.exit_code == 0, result.output
-    return result.output
-
-
-def content(directory):
-    return {path.name: path.read_bytes() for path in directory.glob("*")}
-
-
 def names_in(pem):
     names = CertificateNames(x509.load_pem_x509_certificate(pem))
     return names.common_name, set(names.hosts)
-
-
-def expires_soon(pem):
-    return x509.load_pem_x509_certificate(pem).not_valid_after_utc < datetime.now(UTC) + timedelta(days=30)
 
 
 def access(directory):

@@ -11,8 +11,7 @@ from miniraft.certs import CertificateError
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.issue import new_key
 from miniraft.certs.replacement import why_worse
-from tests.certs.test_hand_signed import read, sign
-from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import certs, content, read, sign, without_syncs  # noqa: F401 (a fixture)
 
 
 @pytest.fixture

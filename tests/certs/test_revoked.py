@@ -10,8 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from miniraft.certs import CertificateError
 from miniraft.certs.directory import CertificateDirectory
-from tests.certs.test_hand_signed import read
-from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import certs, content, read, without_syncs  # noqa: F401 (a fixture)
 
 
 def revocation_list(directory, *files, encoding=Encoding.PEM, ca="ca", issuer=None):

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import shutil
-import ssl
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -16,18 +15,9 @@ from miniraft.member.auth.jwt_tokens import _load, _public_key
 from miniraft.server.start.self_signed import SelfSignedError, _check_pair
 from miniraft.server.tls import reloading
 from miniraft.server.tls.context import TlsOptions
-from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
-from tests.server.config.test_certificate_checks import refused, warned
+from tests.certs.files import DAMAGE, certs, content, damage, without_syncs  # noqa: F401 (a fixture)
+from tests.server.config.certificate_flags import refused, warned
 
-# Bytes of a certificate and what replaces them. `cryptography` fails in a different way for each.
-DAMAGE = {
-    "version": ("a003020102", "a003020106"),
-    "name of an unknown type": ("06035504030c", "06035504030d"),
-    "name that is a bit string": ("06035504030c", "060355040303"),
-    "point of the key": ("03420004", "03420005"),
-    "algorithm of the key": ("2a8648ce3d0201", "2a8648ce3d0209"),
-    "repeated extension": ("0603551d0f", "0603551d13"),
-}
 OF_THE_NAMES = list(DAMAGE)[:3]
 OF_THE_NAMES_OR_KEY = list(DAMAGE)[:5]
 
@@ -37,14 +27,6 @@ def directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     certs(tmp_path / "tls", "--member=n1", "--days=100")
     return tmp_path / "tls"
-
-
-def damage(file, kind, occurrences=1):
-    old, new = map(bytes.fromhex, DAMAGE[kind])
-    intact = ssl.PEM_cert_to_DER_cert(file.read_text())
-    assert old in intact
-    file.write_text(ssl.DER_cert_to_PEM_cert(intact.replace(old, new, occurrences)))
-    return file
 
 
 @pytest.mark.parametrize("kind", DAMAGE)

@@ -10,14 +10,16 @@ The tests need ten volumes of 1 GiB. With a kind cluster that has the image:
     make test-chart
 """
 
+import json
 import os
 import secrets
+import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.chart.namespace import Namespace
+from tests.chart.namespace import CHART, Namespace
 from tests.support.requirements import require, require_program
 
 
@@ -26,6 +28,23 @@ def namespace(other_programs, tmp_path_factory):
     """A new namespace for the tests of one file."""
     with new_namespace(tmp_path_factory.mktemp("home")) as namespace:
         yield namespace
+
+
+@pytest.fixture
+def helm(other_programs):
+    require_program("helm")
+
+    def run(*arguments, chart=CHART, text="", **values):
+        return subprocess.run(
+            ["helm", *arguments, chart, "--values=-"],
+            input=text or json.dumps(values),
+            env=os.environ | {"KUBECONFIG": os.devnull},
+            capture_output=True,
+            text=True,
+            timeout=300,
+        )
+
+    return run
 
 
 @contextmanager

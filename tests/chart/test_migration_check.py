@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chart.test_templates import helm, render  # noqa: F401 (a fixture)
+from tests.chart.rendering import render
 
 CLEARED = "nothing else is in the way"
 RESOURCES = {
@@ -77,7 +77,7 @@ class OtherRelease:
 
 
 @pytest.fixture
-def other(helm, tmp_path, monkeypatch):  # noqa: F811 (a fixture)
+def other(helm, tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
     chart = Path(__file__).with_name("other_chart")
     return OtherRelease(helm, render(helm, "--set=auth.rbac.rootPassword=a", chart=chart))

@@ -1,17 +1,15 @@
 """What the chart renders, and which values it refuses. Needs Helm, but no cluster."""
 
 import json
-import os
 import re
 import shutil
-import subprocess
 
 import pytest
 import yaml
 
 from miniraft.common.version import RELEASE
 from tests.chart.namespace import CHART
-from tests.support.requirements import require_program
+from tests.chart.rendering import render
 
 EVERYTHING = {
     "tls": {"issuerRef": {"name": "mine", "kind": "ClusterIssuer"}, "extraHosts": ["etcd.example.com"]},
@@ -32,32 +30,6 @@ EVERYTHING = {
 }
 EVICTABLE = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": "tmp"}
 OWN_SECRETS = "--set=tls.memberSecret=a,tls.clientSecret=b"
-
-
-@pytest.fixture
-def helm(other_programs):
-    require_program("helm")
-
-    def run(*arguments, chart=CHART, text="", **values):
-        return subprocess.run(
-            ["helm", *arguments, chart, "--values=-"],
-            input=text or json.dumps(values),
-            env=os.environ | {"KUBECONFIG": os.devnull},
-            capture_output=True,
-            text=True,
-            timeout=300,
-        )
-
-    return run
-
-
-def render(helm, *flags, **values):
-    """Returns the objects by KIND/NAME."""
-    done = helm("template", "store", "--namespace=apps", *flags, **values)
-    assert done.returncode == 0, done.stderr
-    return {
-        f"{item['kind']}/{item['metadata']['name']}": item for item in yaml.safe_load_all(done.stdout) if item
-    }
 
 
 def templates(objects):

@@ -121,7 +121,7 @@ def _running_loop():
     return loop
 
 
-class Cluster:
+class PartitionableCluster:
     """Members `a`, `b` and `c`; they reach each other through `PeerNetwork`."""
 
     def __init__(self, program, directory):

@@ -4,7 +4,7 @@ import threading
 import pytest
 
 from miniraft.client.transport import grpcio_channels, sockets
-from tests.client.clusters import Cluster
+from tests.client.clusters import PartitionableCluster
 from tests.support import grpc_proxy
 from tests.support.server_under_test import PROGRAMS
 
@@ -52,7 +52,7 @@ def running_clusters(tmp_path_factory, programs):
         patch.setattr(
             sockets, "SETTINGS", sockets.SETTINGS._replace(ping_interval_ms=500, ping_timeout_ms=500)
         )
-        clusters = [Cluster(program, tmp_path_factory.mktemp(program)) for program in programs]
+        clusters = [PartitionableCluster(program, tmp_path_factory.mktemp(program)) for program in programs]
         starts = [threading.Thread(target=running.enter_context, args=[cluster]) for cluster in clusters]
         for start in starts:
             start.start()

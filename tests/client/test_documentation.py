@@ -3,14 +3,12 @@
 import contextlib
 import os
 import re
-import runpy
 import select
 import signal
 import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
 import pytest
 
@@ -23,21 +21,9 @@ from miniraft.client import (
     prefix,
 )
 from tests.client.clusters import on_one_cluster
+from tests.client.recipes import PAGE, example, recipe
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
-
-DOCS = Path(__file__).parents[2] / "docs"
-PAGE = (DOCS / "programming" / "client.md").read_text()
-
-
-def example(title):
-    """Returns the path of the program for a heading of the page."""
-    return DOCS / "examples" / f"{title.lower().replace(' ', '_')}.py"
-
-
-def recipe(title):
-    """Returns the functions of that program."""
-    return runpy.run_path(str(example(title)))
 
 
 @contextlib.contextmanager

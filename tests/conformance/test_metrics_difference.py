@@ -67,7 +67,7 @@ VARIES = {
 }
 
 
-class Cluster:
+class MeasuredCluster:
     """Three members of one program, and a baseline of their metrics."""
 
     def __init__(self, processes, prefix, program=None):
@@ -144,7 +144,10 @@ def parse(text):
 def clusters(tmp_path_factory):
     """The etcd cluster and the miniraft cluster, after the workload."""
     with Processes(tmp_path_factory.mktemp("metrics")) as processes:
-        pair = [Cluster(processes, "real", str(real_binary("etcd"))), Cluster(processes, "ours")]
+        pair = [
+            MeasuredCluster(processes, "real", str(real_binary("etcd"))),
+            MeasuredCluster(processes, "ours"),
+        ]
         for cluster in pair:
             cluster.start()
         for cluster in pair:

@@ -16,7 +16,7 @@ from random import SystemRandom
 
 import pytest
 
-from tests.client.clusters import Cluster
+from tests.client.clusters import PartitionableCluster
 from tests.contention.director import Director
 from tests.support.server_under_test import PROGRAMS
 
@@ -35,7 +35,7 @@ def main():
         parser.error(missing.msg)
     directory, began = Path(tempfile.mkdtemp(prefix=f"miniraft-contention-{seed}-")), time.monotonic()
     print(f"{program}, seed {seed}; notes and logs are in {directory} until it has passed", flush=True)
-    with Cluster(program, directory) as cluster, Director(cluster, directory, seed) as director:
+    with PartitionableCluster(program, directory) as cluster, Director(cluster, directory, seed) as director:
         found = director.run(
             lambda: time.monotonic() - began < 60 * options.minutes,
             lambda summary: print(f"{time.monotonic() - began:4.0f} s: {summary}", flush=True),

@@ -3,7 +3,7 @@
 import pytest
 
 from miniraft.client import Event, KeyValue
-from tests.client.clusters import Cluster
+from tests.client.clusters import PartitionableCluster
 from tests.contention.contender import LOCK, TTL_SECONDS, WRITTEN
 from tests.contention.director import Director
 from tests.contention.verdict import problems
@@ -13,7 +13,10 @@ A, B = f"{LOCK}/a", f"{LOCK}/b"
 
 @pytest.mark.slow
 def test_eight_processes_and_every_fault_once(tmp_path):
-    with Cluster("miniraft", tmp_path) as cluster, Director(cluster, tmp_path, seed=1) as director:
+    with (
+        PartitionableCluster("miniraft", tmp_path) as cluster,
+        Director(cluster, tmp_path, seed=1) as director,
+    ):
         assert director.run(lambda: False) == []
     assert {"refused", "child"} <= {note["kind"] for note in director.notes}
 

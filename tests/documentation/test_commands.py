@@ -10,7 +10,6 @@ import re
 import shlex
 import subprocess
 import sys
-import sysconfig
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ import pytest
 from miniraft import certs
 from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
+from tests.documentation.environments import prepare_environment
 from tests.documentation.pages import blocks
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
@@ -37,29 +37,6 @@ with socket.socket() as any_socket:
     fcntl.ioctl(any_socket, 0x8914, struct.pack("16sH14x", b"lo", 1))  # SIOCSIFFLAGS, IFF_UP
 os.execvp(sys.argv[1], sys.argv[1:])
 """
-# As pip begins a script if the path of its Python has a space
-_START = """#!/bin/sh\n'''exec' "{}" "$0" "$@"\n' '''"""
-
-
-def prepare_environment(directory):
-    """Creates the clone's .venv in a second, with the clone's code and the packages of this environment."""
-    subprocess.run(
-        [sys.executable, "-m", "venv", "--without-pip", directory / ".venv"], check=True, timeout=500
-    )
-    (packages,) = (directory / ".venv").glob("lib/python*/site-packages")
-    (packages / "a.pth").write_text(f"{directory}\n{sysconfig.get_path('purelib')}\n")
-    programs = directory / ".venv" / "bin"
-    for program in Path(sys.executable).parent.iterdir():
-        if program.name in ("pip", "pytest", "miniraft", "miniraft-certs", "etcdctl-py", "etcdutl-py"):
-            first, _, rest = program.read_text().partition("\n")
-            assert first.startswith("#!")
-            (programs / program.name).write_text(f"{_START.format(programs / 'python')}\n{rest}")
-            (programs / program.name).chmod(0o755)
-    (directory / ".venv" / "installed").touch()
-    # Without this, the first three members on each page would all compile the code.
-    subprocess.run(
-        [sys.executable, "-m", "compileall", "-q", "miniraft", "etcdctl_py"], cwd=directory, check=True
-    )
 
 
 @pytest.fixture(scope="module")

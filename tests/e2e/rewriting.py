@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from miniraft.client import NoSpaceError
-from tests.e2e.test_auto_defragment import AUTO, DONE, MINIRAFT, events
+from tests.e2e.defragmenting import AUTO, DONE, MINIRAFT, events
 from tests.support.doctor import FaultyCluster
 from tests.support.values import incompressible
 

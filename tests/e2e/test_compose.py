@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
+from tests.documentation.environments import prepare_environment
 from tests.documentation.pages import blocks, is_transcript, recipe
-from tests.documentation.test_commands import prepare_environment
 from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
 from tests.promises.releases import export

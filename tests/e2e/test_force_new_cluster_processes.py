@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.e2e.test_membership_processes import join
+from tests.e2e.joining import join
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary

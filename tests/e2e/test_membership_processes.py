@@ -6,7 +6,6 @@ import subprocess
 import sys
 import time
 
-import grpc
 import pytest
 
 from miniraft.pb.rpc_pb2 import (
@@ -17,6 +16,7 @@ from miniraft.pb.rpc_pb2 import (
     MemberRemoveRequest,
     MemberRemoveResponse,
 )
+from tests.e2e.joining import add, join, once_healthy
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until
@@ -28,36 +28,9 @@ def processes(tmp_path):
         yield made
 
 
-def once_healthy(call):
-    """Retries a membership change while it is refused: members must have been connected for five seconds."""
-
-    def attempt():
-        try:
-            return call()
-        except grpc.RpcError as error:
-            if error.details() == "etcdserver: unhealthy cluster":
-                return None
-            raise AssertionError(error.details()) from error
-
-    return retry_until(attempt, "the change is accepted")
-
-
-def add(contact, joining, *, is_learner=False):
-    request = MemberAddRequest(peerURLs=[joining.peer_url], isLearner=is_learner)
-    return once_healthy(lambda: contact.call("Cluster/MemberAdd", request, MemberAddResponse))
-
-
 def remove(contact, member_id):
     request = MemberRemoveRequest(ID=member_id)
     return once_healthy(lambda: contact.call("Cluster/MemberRemove", request, MemberRemoveResponse))
-
-
-def join(contact, joining, others):
-    add(contact, joining)
-    joining.start(initial_cluster(*others, joining), "existing")
-    retry_until(
-        lambda: all(member.name for member in contact.members()), f"{joining.name} has published its name"
-    )
 
 
 def id_of(contact, target):

@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.client import Client, UnavailableError
 from miniraft.testing import EtcdCluster
-from tests.etcdctl_py.test_without_quorum import without_quorum
+from tests.etcdctl_py.members import without_quorum
 from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary

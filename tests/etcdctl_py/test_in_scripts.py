@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.etcdctl_py.test_watch_and_locks import RestartableMember
+from tests.etcdctl_py.members import RestartableMember
 from tests.support.etcdctl import ROOT, Running, run_ours, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server

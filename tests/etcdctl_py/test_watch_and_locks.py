@@ -10,10 +10,9 @@ import time
 
 import pytest
 
+from tests.etcdctl_py.members import RestartableMember
 from tests.support.etcdctl import post, run_ours, run_process, run_real, running
-from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import launch
 from tests.support.waiting import until
 
 
@@ -156,36 +155,6 @@ def test_a_watch_resumes_when_the_member_restarts(program, tmp_path):
             member.run("put", "back/2", "after")
             ours.wait_for(b"after")
             assert ours.out == b"PUT\nback/1\nbefore\nPUT\nback/2\nafter\n"
-
-
-class RestartableMember:
-    """A member that keeps its address and data across restarts."""
-
-    def __init__(self, directory, program):
-        self.address = f"127.0.0.1:{free_port()}"
-        self.environment = {"ETCDCTL_USER": "root:secret"}
-        self._directory = directory
-        client, peer = f"http://{self.address}", f"http://127.0.0.1:{free_port()}"
-        self._command = (
-            *program,
-            *("--name", "m1", "--data-dir", str(directory / "data"), "--log-level", "warn"),
-            *("--listen-client-urls", client, "--advertise-client-urls", client),
-            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-            *("--initial-cluster", f"m1={peer}", "--bcrypt-cost", "4"),
-        )
-
-    def run(self, *words):
-        return run_ours("--endpoints", self.address, *words, environment=self.environment)
-
-    @contextlib.contextmanager
-    def serving(self):
-        process = launch(self._command, self._directory / "log")
-        try:
-            until(lambda: self.run("get", "x").code == 0)
-            yield
-        finally:
-            process.kill()
-            process.wait(PATIENCE_SECONDS)
 
 
 @pytest.mark.programs

@@ -19,7 +19,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import start
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
-from tests.tools.doctor.test_doctor_logs import problems
+from tests.tools.doctor.log_reports import problems
 from tests.tools.migrate.in_place.etcds import start_etcd
 from tests.tools.rescue.ageing import database_of
 from tests.tools.rescue.damage import PAGE, overwrite

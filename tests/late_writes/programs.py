@@ -14,7 +14,7 @@ import pytest
 from miniraft.client import Client, ClosedError, OutcomeUnknownError, delete, prefix, put, rpcs
 from miniraft.client import messages as pb
 from miniraft.errors import Code
-from tests.client.test_documentation import recipe
+from tests.client.recipes import recipe
 from tests.late_writes.relay import WriteRelay
 from tests.support.etcdctl import run_ours, running
 from tests.support.patience import PATIENCE_SECONDS

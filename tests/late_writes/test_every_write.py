@@ -6,7 +6,7 @@ import re
 import pytest
 
 from miniraft.client import Client, OutcomeUnknownError, prefix
-from tests.client.test_documentation import PAGE
+from tests.client.recipes import PAGE
 from tests.late_writes import programs
 from tests.late_writes.relay import LATE, LOST, WriteRelay
 from tests.support.patience import PATIENCE_SECONDS

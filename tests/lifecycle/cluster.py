@@ -183,7 +183,7 @@ class Member:
         self._channel.close()
 
 
-class Cluster:
+class OperatedCluster:
     """`members` has those that the operator means to be in the cluster, by name."""
 
     def __init__(self, directory, programs, disk_type, flags, keys):

@@ -13,7 +13,7 @@ from random import Random
 from tests.lifecycle.actions.access import add_root_and_roles, switch_authentication
 from tests.lifecycle.actions.base import Operator
 from tests.lifecycle.checks import LogCheck, check_cluster
-from tests.lifecycle.cluster import MINIRAFT, Cluster, initial_cluster, planted, real_etcd
+from tests.lifecycle.cluster import MINIRAFT, OperatedCluster, initial_cluster, planted, real_etcd
 from tests.lifecycle.disks import LimitedDirectory, Tmpfs
 from tests.lifecycle.model import Model
 from tests.lifecycle.plan import make_plan
@@ -64,7 +64,7 @@ def main(seed, actions, directory, etcd_directory, is_etcd, has_tmpfs, bug, self
     plan, model, failure = make_plan(seed, actions, is_etcd, bool(etcd), self_heal), Model(), None
     disk_type, keys = Tmpfs if has_tmpfs else LimitedDirectory, Keys(directory / "keys", plan.security)
     with (
-        contextlib.closing(Cluster(directory, programs, disk_type, plan.flags, keys)) as cluster,
+        contextlib.closing(OperatedCluster(directory, programs, disk_type, plan.flags, keys)) as cluster,
         contextlib.closing(Traffic(cluster, model, seed)) as traffic,
         contextlib.closing(Visitors(cluster, model)) as visitors,
     ):

@@ -13,6 +13,7 @@ from miniraft.pb.rpc_pb2 import (
 from miniraft.raft.message import CommitNotice
 from miniraft.storage.thresholds import Thresholds
 from tests.member.harness import MemoryCluster
+from tests.member.long_work import begin
 
 KEYS = 5000
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -38,18 +39,6 @@ def filled(lease=0):
 
 def count(node):
     return node.member.keyspace.range(RangeRequest(**EVERYTHING, count_only=True)).count
-
-
-def begin(cluster, leader, kind, request):
-    """Proposes a request, and stops when the leader has begun to apply it."""
-    leader.member.requests.propose("long", kind, request.SerializeToString(), b"", cluster.now_ms)
-    for _ in range(10):
-        cluster.step(leader)
-        if leader.effects[-1].is_unfinished:
-            return
-        for node in cluster.nodes[1:]:
-            cluster.step(node)
-    raise AssertionError("it was applied in one step")
 
 
 def test_heartbeats_and_reads_continue_during_a_large_delete():

@@ -8,7 +8,7 @@ from pathlib import Path
 from miniraft.client import Client, EtcdError, prefix
 from miniraft.client.inspection import read_page
 from miniraft.testing.flags import member_flags
-from tests.client.clusters import Cluster
+from tests.client.clusters import PartitionableCluster
 from tests.client.relay import Relay
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
@@ -35,7 +35,7 @@ _FLAGS = (
 )
 
 
-class Deployment(Cluster):
+class Deployment(PartitionableCluster):
     """`members`, and as many `spares` to replace them. Unlike its base, it cannot be partitioned."""
 
     def __init__(self, program, directory, size, route, conditions):

@@ -11,7 +11,7 @@ import random
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.raft.state import ProposalDropped
 from tests.raft.checkers import Checkers, Violation
-from tests.raft.harness import Cluster, SnapshotWithData
+from tests.raft.harness import RaftCluster, SnapshotWithData
 
 ACTIONS = {  # relative weights
     "deliver": 500,
@@ -102,7 +102,7 @@ class ChaosRun:
             "election_ticks": 5,
         }
         voters, learners, joining = self.random.choice(MEMBERSHIPS)
-        self.cluster = Cluster(voters, learners, seed=seed, joining=joining, **(options | settings))
+        self.cluster = RaftCluster(voters, learners, seed=seed, joining=joining, **(options | settings))
         self.checkers = Checkers()
         self.counter = 0
         self.proposers = {}

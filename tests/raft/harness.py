@@ -207,7 +207,7 @@ class Host:
         return [entry.term for entry in log.slice(log.first_index, log.last_index)] if log.last_index else []
 
 
-class Cluster:
+class RaftCluster:
     """Hosts and the messages between them, in one queue in the order they were sent."""
 
     def __init__(self, voters=(1, 2, 3), learners=(), seed=0, logs=None, terms=None, joining=(), **settings):

@@ -37,7 +37,7 @@ from miniraft.raft import observation
 from miniraft.raft.message import RejectReason, VoteResult
 from miniraft.raft.read_index import FAILED
 from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 
 CHANGES = {
     "add-voter": ConfigChangeKind.ADD_VOTER,
@@ -115,7 +115,7 @@ class ScriptRunner:
         groups, settings = self.pending
         logs = {member: entries_of(*terms) for member, terms in self.logs.items()}
         terms = {member: terms[-1] for member, terms in self.logs.items()}
-        self.cluster = Cluster(
+        self.cluster = RaftCluster(
             groups["voters"],
             groups["learners"],
             logs=logs,

@@ -5,7 +5,7 @@ import pytest
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntriesReply, RequestVoteReply
 from miniraft.raft.state import ConfigChangeKind
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import drain, lead, member, receive, step
 
 REMOVE_3 = f"{ConfigChangeKind.REMOVE} 3".encode()
@@ -14,7 +14,7 @@ CHANGE, WRITE = 2, 3  # their indexes
 
 def change_and_write(kind, target, voters=(1, 2, 3), learners=()):
     """Returns a cluster whose leader has just appended a change and then a write."""
-    cluster = Cluster(voters, learners)
+    cluster = RaftCluster(voters, learners)
     cluster.elect(1)
     cluster[1].propose_config_change(f"{kind} {target}".encode())
     cluster[1].propose([b"write"])
@@ -69,7 +69,7 @@ def test_an_inherited_change_is_not_committed_by_counting_its_replicas():
 
 def test_a_leader_whose_disk_stalls_at_a_change_transfers_leadership():
     """Its disk has the change, but not the commit index that it needs to apply the change."""
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster[1].propose_config_change(f"{ConfigChangeKind.UPDATE} 3".encode())
     cluster.run()

@@ -11,7 +11,7 @@ from miniraft.raft.message import (
     TimeoutNow,
     VoteResult,
 )
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import drain, lead, member, of_type, receive, step
 
 
@@ -26,7 +26,7 @@ def test_a_candidate_that_has_lost_does_not_vote_again_in_that_term():
 
 
 def test_requests_and_replies_name_the_candidates_process():
-    cluster, delivered = Cluster(), []
+    cluster, delivered = RaftCluster(), []
     cluster.hosts[1].crash()
     cluster.hosts[1].start()
     cluster.on_deliver = delivered.append

@@ -15,7 +15,7 @@ from miniraft.raft.message import (
     VoteResult,
 )
 from miniraft.raft.state import HardState
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import LEADER_MESSAGES, ack, drain, lead, member, of_type, receive, step
 
 
@@ -248,7 +248,7 @@ def test_figure_2_leaders_1_sends_appends_at_once_and_then_heartbeats():
 
 
 def test_figure_2_leaders_2_answers_only_when_applied():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.hosts[2].auto_sync = cluster.hosts[3].auto_sync = False
     cluster.propose(1, "a")

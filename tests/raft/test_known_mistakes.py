@@ -18,13 +18,13 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.quorum import tally
 from miniraft.raft.state import HardState
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import BASIC_RAFT, drain, member, receive, step
 
 
 def vote_restart_vote(forget):
     """Member 1 votes for 2 in term 1, restarts, and is asked by 3 in term 1."""
-    cluster = Cluster(**BASIC_RAFT)
+    cluster = RaftCluster(**BASIC_RAFT)
     host = cluster.hosts[1]
     answers = []
     for candidate in (2, 3):
@@ -99,7 +99,7 @@ def test_contrast_truncating_after_every_append_loses_acknowledged_entries(monke
 
 def acknowledge_crash_elect(early):
     """Replicates an entry, then crashes all members before they sync. Returns (was applied, survived)."""
-    cluster = Cluster(**BASIC_RAFT)
+    cluster = RaftCluster(**BASIC_RAFT)
     cluster.elect(1)
     for host in cluster.hosts.values():
         host.auto_sync = False

@@ -14,7 +14,7 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.observation import ElectionStarted
 from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import ack, drain, lead, member, of_type, receive, step
 
 
@@ -36,7 +36,7 @@ from tests.raft.single import ack, drain, lead, member, of_type, receive, step
     ],
 )
 def test_configuration_after_a_change(kind, target, expected):
-    cluster = Cluster((1, 2), (3,))
+    cluster = RaftCluster((1, 2), (3,))
     assert cluster[1].apply_config_change(kind, target) == ConfigState(*expected)
 
 
@@ -46,7 +46,7 @@ def test_the_last_voter_cannot_be_removed():
 
 
 def test_removing_a_member_can_commit_pending_entries():
-    cluster = Cluster((1, 2, 3, 4))
+    cluster = RaftCluster((1, 2, 3, 4))
     cluster.elect(1)
     cluster.propose(1, "a")
     cluster.cut(4)
@@ -62,7 +62,7 @@ def test_removing_a_member_can_commit_pending_entries():
 
 
 def test_a_removed_follower_is_not_part_of_the_quorum():
-    cluster = Cluster((1, 2, 3))
+    cluster = RaftCluster((1, 2, 3))
     cluster.elect(1)
     cluster.change(1, ConfigChangeKind.REMOVE, 3)
     cluster.cut(2)
@@ -82,7 +82,7 @@ def test_votes_of_non_voters_do_not_count():
 
 # Transfer ------------------------------------------------------------------------------------
 def test_a_transfer_is_for_voters_only():
-    cluster = Cluster((1, 2), (3,))
+    cluster = RaftCluster((1, 2), (3,))
     cluster.elect(1)
     for target in (1, 3, 9):
         cluster[1].transfer_leadership(target)
@@ -115,7 +115,7 @@ def test_a_transfer_waits_for_the_target_and_drops_proposals_meanwhile():
 
 
 def test_a_transfer_survives_a_lost_timeout_now():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.cut(3)
     cluster[1].transfer_leadership(3)
@@ -126,7 +126,7 @@ def test_a_transfer_survives_a_lost_timeout_now():
 
 
 def test_members_that_have_a_leader_still_vote_in_a_transfer():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.tick(3)
     cluster[1].transfer_leadership(3)

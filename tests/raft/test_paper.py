@@ -29,7 +29,7 @@ from miniraft.raft.state import (
     RaftConfig,
     SnapshotMetadata,
 )
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import (
     BASIC_RAFT,
     LEADER_MESSAGES,
@@ -75,7 +75,7 @@ def test_5_2_a_candidate_that_cannot_win_any_more_waits_as_a_follower():
 
 
 def test_5_3_a_follower_is_retried_until_it_has_everything():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.cut(3)
     cluster.propose(1, "a")
@@ -90,7 +90,7 @@ def test_5_3_backs_off_by_whole_terms():
     """A hundred entries of one wrong term cost one round, not a hundred."""
     leader_log = entries_of(1, *[3] * 100)
     follower_log = entries_of(1, *[2] * 100)
-    cluster = Cluster((1, 2), logs={1: leader_log, 2: follower_log}, terms={1: 3, 2: 3})
+    cluster = RaftCluster((1, 2), logs={1: leader_log, 2: follower_log}, terms={1: 3, 2: 3})
     delivered = []
     cluster.on_deliver = delivered.append
     cluster.elect(1)
@@ -100,7 +100,7 @@ def test_5_3_backs_off_by_whole_terms():
 
 
 def test_5_4_1_a_member_without_a_committed_entry_cannot_win():
-    cluster = Cluster(**BASIC_RAFT)
+    cluster = RaftCluster(**BASIC_RAFT)
     cluster.elect(1)
     cluster.cut(3)
     cluster.propose(1, "a")
@@ -127,7 +127,7 @@ def test_5_5_repeated_messages_change_nothing():
 
 
 def test_5_5_a_crashed_member_is_brought_up_to_date():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.hosts[2].crash()
     cluster.propose(1, "a")
@@ -154,7 +154,7 @@ def test_6_votes_are_refused_while_a_leader_is_heard_from():
 
 
 def test_6_a_removed_member_does_not_disrupt_the_cluster():
-    cluster = Cluster((1, 2, 3))
+    cluster = RaftCluster((1, 2, 3))
     cluster.elect(1)
     cluster.change(1, ConfigChangeKind.REMOVE, 3)
     cluster.tick(12, [1, 2])
@@ -218,7 +218,7 @@ def test_thesis_4_1_never_campaigns_two_changes_behind_after_a_restart():
 
 
 def test_thesis_4_2_1_learners_count_in_no_quorum():
-    cluster = Cluster((1, 2), (3,))
+    cluster = RaftCluster((1, 2), (3,))
     cluster.elect(1)
     cluster.cut(2)
     cluster.propose(1, "a")
@@ -234,7 +234,7 @@ def test_thesis_4_2_1_a_learner_that_does_not_know_of_its_promotion_still_votes(
 
     The promoted member would wait to hear from a leader that cannot be elected without its vote.
     """
-    cluster = Cluster((1, 2), (3,))
+    cluster = RaftCluster((1, 2), (3,))
     cluster.elect(1)
     cluster.propose(1, "a")
     cluster.change(1, ConfigChangeKind.PROMOTE, 3)
@@ -246,7 +246,7 @@ def test_thesis_4_2_1_a_learner_that_does_not_know_of_its_promotion_still_votes(
 
 
 def test_thesis_6_2_a_leader_without_a_quorum_steps_down():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.cut(1)
     cluster.tick(21, [1])
@@ -356,7 +356,7 @@ def test_figure_3_leader_append_only():
 
 def test_figure_3_log_matching_same_index_and_term_means_the_same_log():
     logs = {1: entries_of(1, 1, 2), 2: entries_of(1, 1, 1, 1), 3: entries_of(1)}
-    cluster = Cluster((1, 2, 3), logs=logs, terms={1: 2, 2: 1, 3: 1})
+    cluster = RaftCluster((1, 2, 3), logs=logs, terms={1: 2, 2: 1, 3: 1})
     cluster.elect(1)
     logs = [cluster[number].log for number in (1, 2, 3)]
     assert logs[0].last_index == 4
@@ -364,7 +364,7 @@ def test_figure_3_log_matching_same_index_and_term_means_the_same_log():
 
 
 def test_figure_3_leader_completeness_a_committed_entry_is_in_every_later_leaders_log():
-    cluster = Cluster((1, 2, 3, 4, 5))
+    cluster = RaftCluster((1, 2, 3, 4, 5))
     cluster.elect(1)
     cluster.cut(4, 5)
     cluster.propose(1, "a")

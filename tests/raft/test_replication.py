@@ -18,7 +18,7 @@ from miniraft.raft.message import (
     RequestVote,
 )
 from miniraft.raft.state import ProposalDropped
-from tests.raft.harness import Cluster, entries_of
+from tests.raft.harness import RaftCluster, entries_of
 from tests.raft.single import (
     LEADER_MESSAGES,
     MESSAGE_TYPES,
@@ -57,7 +57,7 @@ def test_many_replies_make_one_commit_notice_that_needs_no_reply():
             receive(raft, AppendEntriesReply, follower, term=1, match_index=index)
     sent = raft.ready().messages
     assert sent == [CommitNotice(1, 2, 1, 6, 1), CommitNotice(1, 3, 1, 6, 1)]
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster.hosts[2].raft.step(CommitNotice(1, 2, 1, 1, 1))
     cluster.run()
@@ -273,7 +273,7 @@ def test_a_follower_forwards_all_payloads_in_one_message():
 
 
 def test_a_follower_forwards_a_membership_change():
-    cluster = Cluster()
+    cluster = RaftCluster()
     cluster.elect(1)
     cluster[2].propose_config_change(b"1 9")
     cluster.settle()

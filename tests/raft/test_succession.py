@@ -7,12 +7,12 @@ import pytest
 
 from miniraft.raft.message import RequestVote, VoteResult
 from miniraft.raft.succession import TURN_TICKS
-from tests.raft.harness import Cluster
+from tests.raft.harness import RaftCluster
 from tests.raft.single import drain, step
 
 
 def led_by_first(count, **settings):
-    cluster = Cluster(range(1, count + 1), **settings)
+    cluster = RaftCluster(range(1, count + 1), **settings)
     cluster.elect(1)
     return cluster
 

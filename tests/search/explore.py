@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.search import progress
 from tests.search.history import Violation
-from tests.search.steps import Cluster, in_words
+from tests.search.steps import SearchedCluster, in_words
 
 
 class Outcome(NamedTuple):
@@ -25,7 +25,7 @@ class Outcome(NamedTuple):
 
 def search(scenario, max_depth=math.inf, seconds=math.inf):
     """Progress is checked in the states from which steps are taken. `seconds`: of CPU time."""
-    cluster, until = Cluster(scenario), time.process_time() + seconds
+    cluster, until = SearchedCluster(scenario), time.process_time() + seconds
     try:
         frontier = [cluster.replay(scenario.beginning)]
     except Violation as violation:
@@ -57,7 +57,7 @@ def search(scenario, max_depth=math.inf, seconds=math.inf):
 
 def walk(scenario, random, walks, length):
     """Takes random steps, to reach depths that `search` does not. The execution need not be short."""
-    cluster, seen = Cluster(scenario), set()
+    cluster, seen = SearchedCluster(scenario), set()
     for _ in range(walks):
         state, execution = cluster.replay(scenario.beginning), [*scenario.beginning]
         for _ in range(length):

@@ -37,7 +37,7 @@ def ids_of(names):
     return tuple(map(NAMES.index, names))
 
 
-class Cluster:
+class SearchedCluster:
     def __init__(self, scenario):
         self.scenario, self.numbering = scenario, Numbering()
         self.views, self.messages = self.numbering.views, self.numbering.messages

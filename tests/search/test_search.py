@@ -8,7 +8,7 @@ from tests.search.conditions import CONDITIONS
 from tests.search.explore import search, walk
 from tests.search.history import Violation
 from tests.search.scenarios import SCENARIOS, Scenario
-from tests.search.steps import Cluster
+from tests.search.steps import SearchedCluster
 
 
 @pytest.mark.slow
@@ -50,8 +50,8 @@ def test_a_printed_execution_can_be_replayed():
     with condition.taken_out():
         execution = search(scenario, max_depth=2).execution
         with pytest.raises(Violation, match="a write is lost"):
-            Cluster(scenario).replay(execution)
-    Cluster(scenario).replay(execution)
+            SearchedCluster(scenario).replay(execution)
+    SearchedCluster(scenario).replay(execution)
 
 
 def test_a_random_walk_finds_a_bug_too():

@@ -16,7 +16,7 @@ TIMEOUT_US = 60_000_000
 UNHEALTHY = "etcdserver: unhealthy cluster"
 
 
-class Cluster:
+class CalmCluster:
     """Simulated members with only the faults that a test injects."""
 
     def __init__(self, nodes):
@@ -52,7 +52,7 @@ class Cluster:
 
 def test_a_partitioned_member_refuses_a_removal():
     """When the partition heals, the quorum may depend on the member that was to be removed."""
-    cluster = Cluster(3)
+    cluster = CalmCluster(3)
     first, second, third = cluster.servers
     links = cluster.cut(third)
     cluster.run(2)
@@ -68,7 +68,7 @@ def test_a_partitioned_member_refuses_a_removal():
 @pytest.mark.parametrize("receivers", [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)])
 def test_only_one_of_two_concurrent_removals_succeeds_while_one_member_is_down(receivers):
     """Each alone would leave two of three, both together one of two."""
-    cluster = Cluster(4)
+    cluster = CalmCluster(4)
     cluster.servers.sort(key=lambda server: not server.leads)
     cluster.servers[3].destroy("before the removals")
     cluster.run(2)
@@ -80,7 +80,7 @@ def test_only_one_of_two_concurrent_removals_succeeds_while_one_member_is_down(r
 
 
 def test_concurrent_additions_succeed_only_while_the_quorum_is_kept():
-    cluster = Cluster(3)
+    cluster = CalmCluster(3)
     cluster.simulation.membership.on_added = None  # none of them is started
     for number, server in enumerate(cluster.servers):
         cluster.ask(MemberAddRequest(peerURLs=[f"http://new{number}:2380"]), server)

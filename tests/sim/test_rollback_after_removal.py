@@ -12,7 +12,7 @@ from miniraft.sim.simulation import Simulation
 TIMEOUT_US = 60_000_000
 
 
-class Cluster:
+class ClusterWithOldCopy:
     """Three voters. The leader has an earlier copy of its directory, which the others would recognise."""
 
     def __init__(self):
@@ -86,7 +86,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster()
+    cluster = ClusterWithOldCopy()
     yield cluster
     cluster.simulation.end()
 

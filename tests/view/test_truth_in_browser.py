@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from miniraft import view
-from tests.learn.playground.test_playground_page import serving
+from tests.learn.playground.static_site import serving
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.statements import contradictions, statements_of
+from tests.view.feeding import Viewer
 from tests.view.outages import START_MS, Outages, at_random, staged
-from tests.view.test_model import Viewer
 
 pytestmark = pytest.mark.programs
 

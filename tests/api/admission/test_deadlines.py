@@ -16,7 +16,7 @@ from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.steps import STEP_KEYS
 from tests.api.admission.rig import Connection, Member, get, put
-from tests.api.test_direct import RANGE, Client
+from tests.api.direct_client import RANGE, Client
 from tests.storage.keyspace import helpers
 
 

@@ -6,7 +6,7 @@ from miniraft.api.services import range_stream
 from miniraft.errors import Code
 from miniraft.member.config import Limits
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.responses.test_response_memory import (
+from tests.api.responses.large_responses import (
     ALL,
     GETS,
     KEYS,
@@ -18,9 +18,9 @@ from tests.api.responses.test_response_memory import (
     Grpc,
     Json,
     Member,
-    _scaled_down,  # noqa: F401 (a fixture)
     at_most,
     listing,
+    scaled_down,  # noqa: F401 (a fixture)
 )
 from tests.storage.keyspace.helpers import delete, put
 

@@ -11,7 +11,7 @@ from miniraft.api.direct import DirectStreamCall
 from miniraft.common.tasks import InlineFuture
 from miniraft.errors import TimedOut
 from miniraft.pb.rpc_pb2 import SnapshotRequest, SnapshotResponse
-from tests.api.test_direct import Client
+from tests.api.direct_client import Client
 
 
 @pytest.fixture

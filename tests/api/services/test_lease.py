@@ -8,7 +8,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_request
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.services.test_renewals import Client
+from tests.api.services.keep_alive_client import Client
 from tests.member.driven import DrivenCluster, error_of
 from tests.member.harness import ANN_TOKEN, ROOT_TOKEN, enable_authentication, entries_for
 

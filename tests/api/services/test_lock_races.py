@@ -6,7 +6,7 @@ from miniraft.common.tasks import InlineFuture
 from miniraft.errors import LockSessionExpired
 from miniraft.pb.election_pb2 import CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse
 from miniraft.pb.lock_pb2 import LockRequest
-from tests.api.test_direct import LOCK, OBSERVE, Client
+from tests.api.direct_client import LOCK, OBSERVE, Client
 from tests.storage.keyspace.helpers import delete_keys
 
 REQUEST, OWN_KEY = LockRequest(name=b"l", lease=7), b"l/7"

@@ -5,14 +5,14 @@ import weakref
 import pytest
 
 from miniraft.api.context import Context
-from miniraft.api.direct import DirectStreamCall
 from miniraft.api.operations import OPERATIONS
 from miniraft.api.services import delayed_renewals
 from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
-from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest
+from miniraft.pb.rpc_pb2 import PutRequest
+from tests.api.services.keep_alive_client import Client
 from tests.support.memory_service import MemoryService, VirtualHost
 
 TTL = 60
@@ -55,31 +55,6 @@ class Lessor(MemoryService):
         requested, future = self.take(self.shared)
         assert requested == list(lease_ids)
         future.resolve([RENEWED] * len(requested))
-
-
-class Client:
-    """A keep-alive stream and its responses."""
-
-    def __init__(self, context, *lease_ids, max_unread=16, metadata=None):
-        self.ttls = []  # (lease, its TTL)
-        self.ends = []
-        self.call = DirectStreamCall(
-            context,
-            "/etcdserverpb.Lease/LeaseKeepAlive",
-            self._responded,
-            self.ends.append,
-            metadata or {},
-            max_unread=max_unread,
-        )
-        self.send(*lease_ids)
-
-    def _responded(self, response):
-        answer = LeaseKeepAliveResponse.FromString(response)
-        self.ttls.append((answer.ID, answer.TTL))
-
-    def send(self, *lease_ids):
-        for lease_id in lease_ids:
-            self.call.add_request(LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
 
 
 @pytest.fixture

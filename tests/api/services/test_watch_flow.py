@@ -8,7 +8,7 @@ from miniraft.errors import Code
 from miniraft.pb.rpc_pb2 import WatchRequest, WatchResponse
 from miniraft.storage.steps import STEP_KEYS
 from miniraft.storage.watch.stream import MAX_MESSAGES
-from tests.api.test_direct import WATCH, Client
+from tests.api.direct_client import WATCH, Client
 from tests.storage.keyspace.helpers import delete_keys, put
 
 

@@ -8,7 +8,7 @@ from google.protobuf.json_format import MessageToJson
 from miniraft.api.web.json_codec import MessageCodec
 from miniraft.http.http2 import server
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.responses.test_response_memory import ALL, KEYS, LIST, RESPONSE_BYTES, Grpc, Json, Member
+from tests.api.responses.large_responses import ALL, KEYS, LIST, RESPONSE_BYTES, Grpc, Json, Member
 from tests.http import wire
 from tests.storage.keyspace.helpers import put
 

@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.api.grpc import GrpcUnaryCall
 from miniraft.client import OutcomeUnknownError
-from tests.client.transport.test_transports import ALL
+from tests.client.transport.kinds import ALL
 from tests.support import proxies
 from tests.support.client_api import served
 from tests.support.free_ports import free_port

@@ -22,8 +22,8 @@ from miniraft.client.transport import endpoints, sockets
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.client.transport.proxies import proxy_for
-from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
+from tests.client.transport.kinds import ALL, OWN
 from tests.support.certificate_forms import Maker, direct
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
@@ -33,8 +33,6 @@ from tests.support.resolver import Resolver
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.waiting import eventually, until
 
-OWN = {"Client": Client, "AsyncClient": BlockingAsyncClient}
-ALL = OWN | {f"{name}-grpcio": partial(kind, transport="grpcio") for name, kind in OWN.items()}
 ESTABLISHED = b"HTTP/1.1 200 Connection established\r\n\r\n"
 
 

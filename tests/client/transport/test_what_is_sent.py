@@ -11,7 +11,7 @@ from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.http.grpc import parse_timeout_ms
 from miniraft.http.http2.frames import ErrorCode, goaway
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, SnapshotResponse, TxnRequest
-from tests.client.transport.test_transports import ALL, OWN
+from tests.client.transport.kinds import ALL, OWN
 from tests.support.client_api import served
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS

@@ -15,8 +15,7 @@ from miniraft.client.watches.continuity import Continuity
 from miniraft.testing import SimulatedEtcd
 from tests.client import virtual
 from tests.client.tap import ALL, DROP, fail, hang, now, pending, tapped
-from tests.client.watches.test_resuming import DENIED, idle, refuse
-from tests.client.watches.test_watch_schedules import write
+from tests.client.watches.helpers import DENIED, idle, refuse, write
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 

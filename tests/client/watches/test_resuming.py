@@ -29,32 +29,17 @@ from tests.client.tap import (
     change,
     fail,
     hang,
-    now,
     once,
     pending,
     tapped,
 )
+from tests.client.watches.helpers import DENIED, idle, refuse
 
-DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
 EXPIRED = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
-
-
-def refuse(reason, watch_id=-1):
-    async def hook(_):
-        return pb.WatchResponse(created=True, canceled=True, cancel_reason=reason, watch_id=watch_id)
-
-    return hook
 
 
 async def hide_events(response):
     del response.events[:]
-
-
-async def idle(watch, seconds):
-    began = now()
-    with pytest.raises(TimeoutError):
-        await watch.next(seconds)
-    assert now() - began <= seconds + 1
 
 
 # Silence ------------------------------------------------------------------------------------

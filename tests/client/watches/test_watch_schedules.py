@@ -8,6 +8,7 @@ import pytest
 
 from miniraft.client import ClosedError, CompactedError, RestoredError, UnavailableError, prefix
 from tests.client.virtual import ADDRESSES, VirtualCluster, client, run
+from tests.client.watches.helpers import write
 
 SCHEDULES = 300
 
@@ -161,14 +162,6 @@ async def idle(watch, seconds, poll=None):
         with pytest.raises(TimeoutError):
             await watch.next(0 if poll else seconds)
         await asyncio.sleep(poll or 0)
-
-
-def write(cluster, *keys):
-    """One revision for each key; `-key` deletes it. All members apply them."""
-    for name in keys:
-        cluster.write(name.lstrip("-"))
-        cluster.history[-1][0].type = "DELETE" if name.startswith("-") else "PUT"
-    cluster.applied = dict.fromkeys(ADDRESSES, cluster.revision)
 
 
 @pytest.mark.parametrize("poll", [None, 0.5])

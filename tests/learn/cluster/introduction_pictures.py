@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 from miniraft.learn.playground.build import build
-from tests.learn.playground.test_playground_page import serving
+from tests.learn.playground.static_site import serving
 from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
 from tests.support.introduction import run_introduction

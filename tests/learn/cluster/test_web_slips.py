@@ -10,7 +10,7 @@ import re
 import pytest
 
 from tests.learn.cluster.careless_learner import CarelessLearner, check_stories
-from tests.learn.cluster.test_web_scenarios import SCENARIOS
+from tests.learn.cluster.expected_scenarios import SCENARIOS
 from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.local_cluster import miniraft

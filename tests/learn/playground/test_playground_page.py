@@ -4,14 +4,12 @@ import contextlib
 import filecmp
 import gzip
 import re
-import threading
-from functools import partial
-from http.server import ThreadingHTTPServer
 
 import pytest
 
 from miniraft.learn.playground.build import build
 from miniraft.learn.playground.command import Files
+from tests.learn.playground.static_site import serving
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.introduction import check_introduction
 from tests.support.requirements import require_package
@@ -35,18 +33,6 @@ def directory(tmp_path_factory):
     directory = tmp_path_factory.mktemp("playground")
     build(directory)
     return directory
-
-
-@contextlib.contextmanager
-def serving(directory, handler=Files):
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(handler, directory=directory)) as server:
-        thread = threading.Thread(target=server.serve_forever)
-        thread.start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}/"
-        finally:
-            server.shutdown()
-            thread.join()
 
 
 @pytest.fixture(scope="module")

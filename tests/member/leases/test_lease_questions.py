@@ -15,7 +15,7 @@ from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
 from miniraft.raft.message import HeartbeatReply
 from tests.member.driven import DrivenCluster, error_of
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
-from tests.member.leases.test_outliving_leaders import replace_leader
+from tests.member.leases.helpers import replace_leader
 from tests.support.memory_service import MemoryMember, VirtualHost
 
 LEADER, FOLLOWER = 1, 2

@@ -11,8 +11,8 @@ from miniraft.raft.message import HeartbeatReply
 from miniraft.storage.thresholds import Thresholds
 from tests.member.driven import DrivenCluster
 from tests.member.harness import TICK_MS, TICKS_TO_TIMEOUT, MemoryCluster
-from tests.member.leases.test_leases import change_leader, checkpoints, exists, grant, renew, ticks, time_left
-from tests.member.test_long_work import begin
+from tests.member.leases.helpers import change_leader, checkpoints, exists, grant, renew, ticks, time_left
+from tests.member.long_work import begin
 
 
 def elected(count=2, **settings):

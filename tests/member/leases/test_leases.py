@@ -16,6 +16,16 @@ from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.message import AppendEntries, HeartbeatReply
 from miniraft.raft.state import RaftConfig
 from tests.member.harness import TICK_MS, MemoryCluster
+from tests.member.leases.helpers import (
+    change_leader,
+    checkpoints,
+    exists,
+    grant,
+    lease_times,
+    renew,
+    ticks,
+    time_left,
+)
 
 ELECTION_MS = 1000
 PASS_MS = 500
@@ -26,18 +36,6 @@ def cluster():
     cluster = MemoryCluster()
     cluster.elect()
     return cluster
-
-
-def ticks(milliseconds):
-    return -(-milliseconds // TICK_MS)
-
-
-def grant(cluster, lease_id, ttl_seconds, node=None):
-    node = node or cluster.nodes[0]
-    future = f"grant {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.grant_lease(future, lease_id, ttl_seconds, b"", cluster.now_ms)
-    cluster.pump()
-    return node.answers.result(future)
 
 
 def put(cluster, key, lease, node=None):
@@ -52,53 +50,9 @@ def propose(cluster, node, kind, request, header=b""):
     return future
 
 
-def renew(cluster, lease_id, node=None):
-    node = node or cluster.nodes[0]
-    future = f"renewal {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=True)
-    cluster.pump()
-    return future
-
-
-def lease_times(node, future):
-    """Returns the answer to a question about one lease."""
-    (times,) = node.answers.result(future)
-    return times
-
-
-def time_left(cluster, lease_id, node=None):
-    node = node or cluster.nodes[0]
-    future = f"time of {lease_id} {cluster.now_ms} {len(node.answers.replies)}"
-    node.member.requests.ask_about_leases(future, (lease_id,), cluster.now_ms, renew=False)
-    cluster.pump()
-    return lease_times(node, future)
-
-
-def exists(cluster, lease_id):
-    """Whether the lease exists. All members that are up must agree."""
-    answers = {
-        node.member.keyspace.leases.exists(lease_id) for node in cluster.nodes if node not in cluster.down
-    }
-    assert len(answers) == 1
-    return answers.pop()
-
-
 def keys(node):
     result = node.member.keyspace.range(RangeRequest(key=b"\0", range_end=b"\0"))
     return [KeyValue.FromString(pair).key for pair in result.kvs]
-
-
-def checkpoints(node):
-    """All checkpoints in a node's log, as (lease, seconds)."""
-    found = []
-    for effects in node.effects:
-        for entry in effects.persist.entries if effects.persist else ():
-            if entry.kind == EntryKind.NORMAL and entry.data:
-                _, kind, _, request = decode_proposal(entry.data)
-                if kind == RequestKind.LEASE_CHECKPOINT:
-                    batch = LeaseCheckpointRequest.FromString(request).checkpoints
-                    found.append([(checkpoint.ID, checkpoint.remaining_TTL) for checkpoint in batch])
-    return found
 
 
 # Granting --------------------------------------------------------------------------------------
@@ -342,25 +296,6 @@ def test_a_lease_granted_between_two_ticks_does_not_expire_early(cluster):
         cluster.tick()
         for lease_id in [lease_id for lease_id in granted_ms if not exists(cluster, lease_id)]:
             assert cluster.now_ms >= granted_ms.pop(lease_id) + 3000
-
-
-# Leader changes --------------------------------------------------------------------------------
-def change_leader(cluster, new):
-    """Partitions the first node and makes `new` the leader."""
-    old = cluster.nodes[0]
-    cluster.down.add(old)
-    others = [node for node in cluster.nodes if node is not old]
-    for _ in range(100):
-        cluster.tick(nodes=others)
-        if new.member.raft.role == "leader":
-            return
-        if any(node.member.raft.role == "leader" for node in others):
-            leader = next(node for node in others if node.member.raft.role == "leader")
-            leader.member.requests.transfer_leadership(
-                f"to {cluster.now_ms}", new.member.member_id, cluster.now_ms
-            )
-            cluster.pump()
-    raise AssertionError("no new leader")
 
 
 def test_a_leader_change_neither_shortens_nor_resets_the_remaining_ttl(cluster):

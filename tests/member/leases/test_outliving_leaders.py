@@ -14,6 +14,7 @@ from miniraft.raft.message import (
     ReadIndex,
 )
 from tests.member.harness import MemoryCluster
+from tests.member.leases.helpers import replace_leader
 
 CARRY_COMMIT_INDEX = (AppendEntries, CommitNotice, Heartbeat)
 
@@ -23,17 +24,6 @@ def cluster():
     cluster = MemoryCluster(3)
     cluster.elect()
     return cluster
-
-
-def replace_leader(cluster, leader, successor):
-    """Disconnects the leader as if its process had exited, and elects `successor`."""
-    cluster.down.add(leader)
-    for node in cluster.nodes:
-        node.member.report_disconnected(leader.member.member_id)
-    successor.member.raft.campaign()
-    cluster.pump()
-    cluster.tick(3)
-    assert successor.member.raft.role == "leader"
 
 
 def versions(node, key=b"k"):

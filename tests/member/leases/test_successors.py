@@ -9,7 +9,7 @@ from miniraft.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.log import RaftLog
 from tests.member.harness import MemoryCluster
-from tests.member.leases.test_leases import grant, ticks
+from tests.member.leases.helpers import grant, ticks
 
 
 @pytest.mark.parametrize("ttl_seconds", [2, 30], ids=["its revocation", "its checkpoint"])

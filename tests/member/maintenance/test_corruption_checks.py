@@ -87,7 +87,7 @@ class Follower:
             self.member.raft.committed = self.position.index = self.position.index + 1
 
 
-class Cluster:
+class ComparingMembers:
     def __init__(self, seed):
         self.random, self.waiting = Random(seed), deque()
         self.now_ms = 0
@@ -126,7 +126,7 @@ class Cluster:
 
 @pytest.mark.parametrize(("count", "value_bytes"), [(4000, 1), (400, 10_000)])
 def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_bytes):
-    cluster = Cluster(0)
+    cluster = ComparingMembers(0)
     cluster.log = []
     node = cluster.members[1]
     for number in range(count):
@@ -141,7 +141,7 @@ def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_byte
 
 def test_the_peers_hash_at_the_same_time_as_a_member_with_much_data(monkeypatch):
     monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
-    cluster = Cluster(0)
+    cluster = ComparingMembers(0)
     cluster.log = []
     finished = []
     for node in cluster.members.values():
@@ -161,7 +161,7 @@ def test_the_peers_hash_at_the_same_time_as_a_member_with_much_data(monkeypatch)
 
 
 def test_while_clients_write_each_peer_hashes_only_once():
-    cluster = Cluster(0)
+    cluster = ComparingMembers(0)
     cluster.log = []
     keyspaces = [node.member.keyspace for node in cluster.members.values()]
 
@@ -182,7 +182,7 @@ def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
     monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
     compared = 0
     for seed in range(20):
-        cluster = Cluster(seed)
+        cluster = ComparingMembers(seed)
         while any(node.position.index < len(cluster.log) for node in cluster.members.values()):
             cluster.advance()
             result, error = cluster.run(CHECKS[name](cluster.random.choice([*cluster.members.values()])))
@@ -194,7 +194,7 @@ def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
 @pytest.mark.parametrize("name", CHECKS)
 @pytest.mark.parametrize("ahead", [(1,), (2,), (1, 2), (2, 3)], ids=str)
 def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
-    cluster = Cluster(0)
+    cluster = ComparingMembers(0)
     cluster.log = []
     for member_id, node in cluster.members.items():
         keyspace = node.member.keyspace
@@ -208,7 +208,7 @@ def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
 
 
 def test_a_member_starts_although_a_compacted_snapshot_replaces_what_it_hashes():
-    cluster = Cluster(0)
+    cluster = ComparingMembers(0)
     cluster.log, member, newer = [], cluster.members[1].member, new_keyspace()
     for keyspace in (newer, cluster.members[2].member.keyspace, cluster.members[3].member.keyspace):
         put(keyspace, b"k")

@@ -17,7 +17,7 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
 from tests.member.driven import DrivenCluster, MemoryDriver
 from tests.member.harness import entries_for
-from tests.member.start.test_force_new_cluster import TERM, THREE, log_of, start_with_plan, store_of
+from tests.member.start.survivor import TERM, THREE, log_of, start_with_plan, store_of
 
 NOW = datetime(2027, 1, 1, tzinfo=UTC).timestamp()
 YEAR = 365 * 86400

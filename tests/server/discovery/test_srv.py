@@ -14,7 +14,7 @@ from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import find_members, look_up
 from miniraft.server.server import StartError, start_server
 from miniraft.storage.store import Bucket
-from tests.server.start.test_bootstrap_decisions import bootstrap_by_flags
+from tests.server.start.starting_member import bootstrap_by_flags
 from tests.support.dns_server import SILENCE, dns_records
 from tests.support.servers import TestCluster, as_asyncio, linearizable_get, put
 from tests.support.waiting import eventually

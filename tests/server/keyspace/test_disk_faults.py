@@ -21,6 +21,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance.corruption_checks import hash_keyspace
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.server.server import StartError, start_server
+from tests.server.keyspace.lagging_follower import SMALL, make_follower_lag
 from tests.support.damage import damage_value
 from tests.support.lossy_disk import LossyDisk, LossyFile
 from tests.support.patience import PATIENCE_SECONDS
@@ -28,7 +29,6 @@ from tests.support.servers import TestCluster, as_asyncio, get, put, single_conf
 from tests.support.waiting import eventually, run_with_timeout
 
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
-SMALL = {"snapshot_count": 30, "snapshot_catchup_entries": 5, "backend_batch_interval_seconds": 0.01}
 
 
 class Machine:
@@ -222,19 +222,6 @@ def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine)
         await server.stop()
 
     run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)
-
-
-# Snapshots between members ----------------------------------------------------------------
-async def make_follower_lag(cluster):
-    """Keeps one follower down until it needs a snapshot; returns the leader and the follower's name."""
-    await cluster.wait_for_leader()
-    name = cluster.followers()[0]
-    await cluster.stop(name)
-    leader = cluster.servers[await cluster.wait_for_leader()]
-    for number in range(100):
-        await put(leader, f"k{number}", f"v-{number}-")
-    await eventually(lambda: leader.node.member.raft.first_index > 60)
-    return leader, name
 
 
 def fail_once(monkeypatch, owner, name, *, after=False):

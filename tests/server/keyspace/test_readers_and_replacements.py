@@ -14,7 +14,7 @@ from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.server.keyspace import snapshot_stream
 from miniraft.storage.store import Bucket
-from tests.server.keyspace.test_disk_faults import SMALL
+from tests.server.keyspace.lagging_follower import SMALL
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.values import incompressible

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from miniraft.server.server import StartError, start_server
-from tests.server.keyspace.test_disk_faults import SMALL, make_follower_lag
+from tests.server.keyspace.lagging_follower import SMALL, make_follower_lag
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 

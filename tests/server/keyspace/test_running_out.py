@@ -15,7 +15,7 @@ from miniraft.pb import kv_pb2
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.keyspace import snapshot_stream
 from miniraft.server.server import start_server
-from tests.server.keyspace.test_snapshot_stream import pairs_of, run
+from tests.server.keyspace.snapshots import pairs_of, run
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, put, single_config

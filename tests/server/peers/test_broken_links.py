@@ -10,8 +10,7 @@ from miniraft.raft.message import Heartbeat
 from miniraft.server.peers import link
 from miniraft.server.peers.handshake import PeerRefusal, RefusalKind
 from miniraft.server.peers.questions import QuestionChannel
-from tests.server.peers.test_peer_identity import two_ends
-from tests.server.peers.test_peer_messages import append
+from tests.server.peers.helpers import append, two_ends
 from tests.support.free_ports import free_port
 from tests.support.peer_ends import End, bulk_stream, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout

@@ -10,7 +10,7 @@ import pytest
 
 from miniraft.client import Client
 from miniraft.common.version import SERVER_VERSION
-from tests.server.peers.test_peer_tls import HTTPS, mutual_tls
+from tests.server.peers.helpers import HTTPS, mutual_tls
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS

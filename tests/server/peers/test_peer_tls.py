@@ -30,29 +30,13 @@ from miniraft.server.peers.dialing import (
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.start.self_signed import with_self_signed
 from miniraft.server.tls.context import TlsLimits, TlsOptions
+from tests.server.peers.helpers import HTTPS, mutual_tls
 from tests.support.certificates import CertificateAuthority, Issued
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd
 from tests.support.waiting import eventually
-
-HTTPS = "https://127.0.0.1:0"
-
-
-def mutual_tls(ca, name, **options):
-    hosts = options.pop("hosts", ("127.0.0.1", "localhost"))
-    issued = ca.issue(name, hosts)
-    files = {
-        "cert_file": issued.cert_file,
-        "key_file": issued.key_file,
-        "trusted_ca_file": ca.cert_file,
-        "require_client_certificate": True,
-        "flag_prefix": "peer-",
-        "client_cert_file": issued.cert_file,
-        "client_key_file": issued.key_file,
-    }
-    return TlsOptions(**{**files, **options})
 
 
 def self_signed(directory):

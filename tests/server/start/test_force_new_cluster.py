@@ -25,8 +25,8 @@ from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.force_flag import without_used_force_flag
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
-from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
-from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags
+from tests.member.start.survivor import THREE, ConfigChange, change, log_of, store_of
+from tests.server.start.starting_member import StartingMember, bootstrap_by_flags
 from tests.support.certificates import CertificateAuthority
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux

@@ -18,6 +18,7 @@ from miniraft.server.tls import context as tls_context
 from miniraft.server.tls.context import TlsOptions, server_context
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
 from miniraft.server.tls.reloading import ReloadingContext
+from tests.server.tls.in_memory import shake_hands
 from tests.support.certificates import CertificateAuthority, Issued
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import eventually, until
@@ -121,21 +122,6 @@ def test_a_revoked_client_cannot_resume_a_session(ca, tmp_path, version):
         ca.revoke(tmp_path / "crl.pem", client)
         assert not call(address, ca, client, session, context)[0]
         assert "revoked" in str(nth_refusal(refused, 1))
-
-
-def shake_hands(server, client, session=None):
-    """Returns both ends of a connection in memory. The server forgets its session once they are dropped."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = (
-        client.wrap_bio(to_client, to_server, server_hostname="localhost", session=session),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    )
-    for end in ends * 3:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            end.do_handshake()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        ends[0].read()  # the tickets of TLS 1.3
-    return ends
 
 
 def contexts(ca, version, client_days):

@@ -5,16 +5,11 @@ import pytest
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, run
+from tests.storage.keyspace.counting_stores import ReadCountingStore
 from tests.storage.keyspace.helpers import keys, put, put_operation, range_operation, txn
-from tests.storage.keyspace.test_steps import CountingStore
 
 QUEUE = {"key": b"lock/", "range_end": b"lock0"}
 OLDEST = {**QUEUE, "sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
-
-
-class ReadCountingStore(CountingStore):
-    def get_all(self, bucket, stored_keys):
-        return [self.get(bucket, stored_key) for stored_key in stored_keys]
 
 
 def filled(count, *, restarts=False):

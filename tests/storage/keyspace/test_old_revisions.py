@@ -8,6 +8,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.steps import STEP_BYTES, run
+from tests.storage.keyspace.counting_stores import ReadCountingStore
 from tests.storage.keyspace.helpers import (
     compact,
     decoded,
@@ -19,7 +20,6 @@ from tests.storage.keyspace.helpers import (
     read,
 )
 from tests.storage.keyspace.naive_keyspace import NaiveKeyspace
-from tests.storage.keyspace.test_index_answers import ReadCountingStore
 from tests.support.short_steps import shorten_steps
 
 KEYS = [b"k%d" % number for number in range(8)]

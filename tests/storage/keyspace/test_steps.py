@@ -10,6 +10,7 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.steps import STEP_BYTES, STEP_KEYS, batches, run
 from miniraft.storage.store import Bucket
+from tests.storage.keyspace.counting_stores import CountingStore
 from tests.storage.keyspace.helpers import (
     compact,
     decoded,
@@ -33,39 +34,6 @@ MANY = 5 * STEP_KEYS
 @pytest.fixture
 def steps_of_two(monkeypatch):
     shorten_steps(monkeypatch, 2)
-
-
-class CountingStore(DictStore):
-    """Counts the keys and bytes read or written since the last call of `take_counts`."""
-
-    keys = size = 0
-
-    def get(self, bucket, key):
-        value = super().get(bucket, key)
-        self.count(value)
-        return value
-
-    def get_many(self, bucket, stored_keys, max_bytes):
-        values = []
-        for stored_key in stored_keys:
-            values.append(self.get(bucket, stored_key))
-            max_bytes -= len(values[-1])
-            if max_bytes <= 0:
-                break
-        return values
-
-    def put(self, bucket, key, value):
-        super().put(bucket, key, value)
-        self.count(value)
-
-    def count(self, value):
-        self.keys += 1
-        self.size += len(value or b"")
-
-    def take_counts(self):
-        counts = self.keys, self.size
-        self.keys = self.size = 0
-        return counts
 
 
 def finish(work, between=lambda: None):

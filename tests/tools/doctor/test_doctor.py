@@ -17,7 +17,7 @@ import pytest
 
 from miniraft.client import NoSpaceError, rpcs
 from miniraft.client import messages as pb
-from tests.certs.test_unreadable import damage
+from tests.certs.files import damage
 from tests.support.doctor import (
     NO_SYNC,
     FaultyCluster,

@@ -23,40 +23,19 @@ from miniraft.common.deployment import Deployment
 from miniraft.tools.doctor import Command
 from miniraft.tools.doctor.checks import judge
 from miniraft.tools.doctor.command import _lines, line_of
-from miniraft.tools.doctor.facts import Answering, Facts, Failure, Hash, LeaseSample, Look, Seen
+from miniraft.tools.doctor.facts import Facts, Failure, Hash, LeaseSample, Seen
 from miniraft.tools.doctor.metrics import Metrics, Timings
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
-from tests.test_architecture import IO_MODULES, read
+from tests.support.sources import IO_MODULES, read
 from tests.tools.doctor import incidents, test_doctor
+from tests.tools.doctor.healthy_facts import DAY, HOUR, NOW, cluster, look, member
 
-HOUR, DAY = 3600, 86_400
-NOW = 1000 * DAY
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
 ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 ELECTIONS = "etcd_server_leader_changes_seen_total"
 MINIRAFT = 'miniraft_version{version="1"} 1\n'
 HEALING = f"{MINIRAFT}miniraft_self_heal 1\n"
-
-
-def look(number, metrics="", uptime_seconds=30 * DAY, revision=100, **status):
-    usual = {"leader": 1, "raftIndex": 50, "raftAppliedIndex": 50, "version": "3.6.1", "dbSizeQuota": 2 << 30}
-    header = pb.ResponseHeader(member_id=number, revision=revision)
-    text = f"process_start_time_seconds {NOW - uptime_seconds:e}\n{metrics}"
-    return Look(pb.StatusResponse(header=header, **usual | status), Metrics(text))
-
-
-def member(number, before=None, now="", **more):
-    first = look(number, now if before is None else before, **more)
-    return Answering(f"http://n{number}:2379", f"n{number}", first, look(number, now, **more))
-
-
-def cluster(*answering, count=3, **more):
-    given = {given_member.id: given_member for given_member in answering}
-    listed = [pb.Member(ID=n, name=f"n{n}", peerURLs=[f"http://n{n}:2380"]) for n in range(1, count + 1)]
-    return Facts(
-        NOW, members=listed, answering=[given.get(entry.ID) or member(entry.ID) for entry in listed], **more
-    )
 
 
 def found(facts):

@@ -17,6 +17,7 @@ from miniraft.server.peers.handshake import RefusalKind
 from miniraft.tools.doctor.logs.lines import _classify, classify
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
 from tests.support.etcdctl import run_ours
+from tests.tools.doctor.log_reports import findings, problems, report
 
 
 def line(message, level="warn", at=0, caller="etcdserver/a.go:1", **fields):
@@ -60,23 +61,6 @@ def link(cause, at=0):
 DOWN = probes(0, 5, 10, 15, 20)
 BACK = line("peer became active", "info", 21, peer_id="a" * 16)
 CONNECTED = line("connected to peer", "info", 9, "peers/link.py:1", peer=f"member n2 ({'a' * 16})")
-
-
-def report(data):
-    data = data if isinstance(data, bytes) else "\n".join(data).encode()
-    done = run_ours("doctor", "--from-log", "-", "-w=json", stdin=data)
-    assert done.out, done.error_text
-    found = json.loads(done.out)
-    assert done.code == found["needs_action"] == any(finding["needs_action"] for finding in found["findings"])
-    return found
-
-
-def findings(data):
-    return report(data)["findings"]
-
-
-def problems(data):
-    return [finding["name"] for finding in findings(data) if finding["needs_action"]]
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ from miniraft.storage.steps import run
 from miniraft.storage.store import Bucket
 from miniraft.tools.open.evidence import first_difference
 from miniraft.tools.open.opening import OpenRequest, fill
-from tests.tools.migrate.in_place.test_etcd_formats import Wal
+from tests.tools.migrate.in_place.etcd_wal import Wal
 
 CONFIG = ConfigState((1,))
 

@@ -15,8 +15,8 @@ from miniraft.storage.store import Bucket
 from miniraft.tools.open.partial import PartialHistory
 from tests.support.etcdctl import run_ours
 from tests.support.member_processes import Processes, initial_cluster
+from tests.tools.migrate.in_place.etcd_wal import Wal
 from tests.tools.migrate.in_place.etcds import Session, start_miniraft
-from tests.tools.migrate.in_place.test_etcd_formats import Wal
 from tests.tools.open.opened import Opened, save_snapshot
 
 

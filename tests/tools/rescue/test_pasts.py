@@ -14,7 +14,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import revision_key
 from tests.support.free_ports import free_port
 from tests.support.requirements import require
-from tests.tools.migrate.in_place.test_etcd_formats import Wal
+from tests.tools.migrate.in_place.etcd_wal import Wal
 from tests.tools.rescue.operating import objection, paste, rescued, steps_of
 
 SEGMENT = f"{0:016x}-{0:016x}.wal"
