@@ -34,7 +34,7 @@ _MEMBER_NEEDS = (
     "cryptography.hazmat.primitives.serialization",
     "encodings.idna",
     "miniraft.server.config.load",
-    "miniraft.server.start.self_heal",
+    "miniraft.server.start.statefulset_heal",
     "miniraft.server.server",
     "uvloop",
 )

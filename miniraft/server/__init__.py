@@ -1,7 +1,7 @@
 """Runs a member as a process, on asyncio, with a real clock and real sockets. Its files are in `datadir/`.
 
-`server.py` starts and stops the member. `node.py` passes events to it and carries out its effects. A package
-imports only those below it in this list:
+`server.py` has the life of the process. `node.py` passes events to the member and carries out its effects. A
+package imports only those below it in this list:
 
     start/      how a member comes to belong to a cluster, and when it is ready
     keyspace/   work on the whole keyspace: defragmentation, hashes and snapshots

@@ -22,14 +22,15 @@ from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.server.config.load import load
 from miniraft.server.config.remedies import with_remedy
 from miniraft.server.start.bootstrap import bootstrap
-from miniraft.server.start.self_heal import SelfHeal
+from miniraft.server.start.force import Force
+from miniraft.server.start.run import placement_for
 
 EMBEDDED = words_for(listen="")
 POD = ("--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a.b.svc:1")
 
 
 def words_of(*flags):
-    return SelfHeal(load(flags, {}).config).words
+    return placement_for(load(flags, {}).config).words
 
 
 def test_the_parts_survive_an_exception_a_sum_and_a_copy():
@@ -91,7 +92,7 @@ def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp
     config = load(["--force-new-cluster"], {}).config
     directory = DataDirectory(tmp_path)
     with pytest.raises(BootstrapError, match=r"--force-new-cluster creates .* or omit the flag") as refused:
-        asyncio.run(bootstrap(config, directory, None, None))
+        asyncio.run(bootstrap(config, directory, None, None, force=Force.FLAG))
     directory.release()
     for words in (words_of(*POD), EMBEDDED):
         said = words.render(with_remedy(refused.value, "data"))

@@ -1,6 +1,7 @@
 """What the process does when its member stops: hand over, start again or exit. The member is a mock."""
 
 import asyncio
+import time
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -8,8 +9,9 @@ import pytest
 from miniraft.server import server as server_module
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.node import StopCause
-from miniraft.server.server import StartError, run_server
+from miniraft.server.server import run_server
 from miniraft.server.start.by_flags import ByFlags
+from miniraft.server.start.run import Rejoin, ReplaceKeyspace, SetAside, StartError
 from miniraft.storage.store import StoreDamaged
 from tests.support.waiting import run_with_timeout
 
@@ -20,7 +22,8 @@ class Run:
     def __init__(self, cause=None, damage=None, *, rejoins=False):
         self.node = Mock(stop_cause=cause, damage=damage)
         self.placement = Mock(goes_on_after=lambda _: rejoins)
-        self.prepare = AsyncMock()
+        self.prepare = AsyncMock(return_value=None)
+        self.serving_since = None
         self.how_to_add = str
         self.fail = Mock()
         self.hand_overs = []
@@ -46,9 +49,9 @@ def exit_code_of(monkeypatch, logged):
         remaining = iter(runs)
         signal = server_module.StopSignals().requested = asyncio.Event()
 
-        def next_run(config, damage, _placement):
+        def next_run(config, task, _placement):
             run = next(remaining)
-            run.config, run.known_damage, run.signal = config, damage, signal
+            run.config, run.task, run.signal = config, task, signal
             run.node.stopped = asyncio.Future()
             return run
 
@@ -113,8 +116,33 @@ def test_damage_is_passed_to_the_next_run_only(exit_code_of):
     damage = StoreDamaged("db", "a wrong checksum")
     runs = [Run(StopCause.FAILURE, damage), Run(StopCause.REMOVED, rejoins=True), Run()]
     assert exit_code_of(*runs) == 0
-    assert [run.known_damage for run in runs] == [None, damage, None]
+    assert [type(run.task) for run in runs] == [type(None), ReplaceKeyspace, Rejoin]
+    assert runs[1].task.damage is damage
     assert all(len(run.hand_overs) == 1 for run in runs)
+
+
+def damaged_runs(count):
+    return [Run(StopCause.FAILURE, StoreDamaged("db", "a wrong checksum")) for _ in range(count)]
+
+
+def test_a_process_gives_up_if_its_keyspace_is_damaged_soon_after_each_replacement(exit_code_of, logged):
+    assert exit_code_of(*damaged_runs(3), Run()) == 0
+    assert exit_code_of(*damaged_runs(4), Run()) == 1
+    assert "replaced 3 times, and is damaged again: a wrong checksum" in logged[-1][2]["error"]
+
+
+def test_replacements_are_forgotten_after_a_long_time_of_service(exit_code_of):
+    runs = damaged_runs(6)
+    runs[3].serving_since = time.monotonic() - 601
+    assert exit_code_of(*runs, Run()) == 0
+
+
+def test_a_directory_is_not_set_aside_twice_in_a_row(exit_code_of):
+    disowned = [Run(), Run()]
+    for run in disowned:
+        run.prepare.return_value = SetAside(has_data=True)
+    assert exit_code_of(disowned[0], Run(StopCause.REMOVED, rejoins=True), disowned[1], Run()) == 0
+    assert exit_code_of(*disowned, Run()) == 1
 
 
 @pytest.mark.parametrize("statefulset", ["", "etcd"])
@@ -122,6 +150,6 @@ def test_only_a_pod_of_a_statefulset_may_leave_its_cluster_at_a_signal(
     exit_code_of, monkeypatch, statefulset
 ):
     placement = Mock(words=ByFlags.words)
-    monkeypatch.setattr(server_module, "_placement_for", lambda _: placement)
+    monkeypatch.setattr(server_module, "placement_for", lambda _: placement)
     exit_code_of(Run(), statefulset=statefulset)
     server_module.StopSignals.assert_called_with(placement.leave if statefulset else None)

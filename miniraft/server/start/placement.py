@@ -1,8 +1,7 @@
 """How a member comes to belong to a cluster: it bootstraps one, joins one, or resumes with its data.
 
 A process has one `Placement`, chosen by its flags: `by_flags.py` is etcd's way, and `self_heal.py` that of
---self-heal. Both only decide; `bootstrap.py` then writes the data directory. A run is one start of the member
-within the process: a member that has to rejoin, or to replace its keyspace, runs again without exiting.
+--self-heal. Both only decide; `bootstrap.py` then writes the data directory.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ class Join(NamedTuple):
 
 
 class DisownedError(Exception):
-    """Ends a start so that the data directory can be closed and its contents set aside (`set_aside`)."""
+    """Ends a run, so that the data directory is closed before the next run sets its contents aside."""
 
     def __init__(self, *, has_data: bool) -> None:
         super().__init__()
@@ -57,6 +56,7 @@ class Placement(ABC):
 
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
+    accepts_force_file = False  # see `force.py`
     desired_members = ""  # what it tells a leader that asks: see `DescribeReply`
     words = Words()  # for advice to whoever has set this member up
 

@@ -35,11 +35,11 @@ class Member:
         self.transport.local, self.events = local, events
         return self.transport
 
-    def replace_keyspace(self, on_question, **flags):
+    def replace_keyspace(self, on_question):
         self.transport.ask = AsyncMock(side_effect=lambda peer, *_: on_question(peer) or b"")
         damage = StoreDamaged("db", "a wrong checksum")
         run_with_timeout(
-            replacement.replace_keyspace(ServerConfig(**flags), self.directory, None, self.server, damage)
+            replacement.replace_keyspace(ServerConfig(), self.directory, None, self.server, damage)
         )
 
 
@@ -92,11 +92,10 @@ def test_uncommitted_entries_do_not_hide_that_its_directory_is_stale(damaged, po
         assert is_stale(own, witness) == (published > held_index)
 
 
-@pytest.mark.parametrize(("has_log", "is_forced"), [(False, False), (True, True)])
-def test_no_copy_is_fetched_without_a_log_or_for_a_forced_new_cluster(damaged, has_log, is_forced):
-    damaged.directory.has_log.return_value = has_log
+def test_no_copy_is_fetched_without_a_log(damaged):
+    damaged.directory.has_log.return_value = False
     with pytest.raises(StoreDamaged):
-        damaged.replace_keyspace(Mock(side_effect=AssertionError), force_new_cluster=is_forced)
+        damaged.replace_keyspace(Mock(side_effect=AssertionError))
 
 
 def test_a_removed_member_stops_asking_for_a_copy(damaged):

@@ -14,7 +14,7 @@ from miniraft.server.network import names
 from miniraft.server.peers import handshake
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import StartError
-from miniraft.server.start import by_flags, readiness
+from miniraft.server.start import by_flags, flag_warnings
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
@@ -102,14 +102,16 @@ def test_a_member_joins_under_a_name_that_resolves_late_and_has_not_moved(
             member = node.member
             assert member.cluster.member(member.member_id).peer_urls == (named(url),)
 
-            await readiness.warn_of_move(node, cluster.config("m2"))
-            assert readiness.MOVED not in caplog.text
+            await flag_warnings.warn_of_move(node, cluster.config("m2"))
+            assert flag_warnings.MOVED not in caplog.text
             unknown = (url.replace("127.0.0.1", "unknown.test"),)  # as if it were cut off from DNS
-            await readiness.warn_of_move(node, cluster.config("m2", initial_advertise_peer_urls=unknown))
-            assert readiness.MOVED not in caplog.text
+            await flag_warnings.warn_of_move(node, cluster.config("m2", initial_advertise_peer_urls=unknown))
+            assert flag_warnings.MOVED not in caplog.text
             elsewhere = (url.replace("127.0.0.1", "127.0.0.2"),)
-            await readiness.warn_of_move(node, cluster.config("m2", initial_advertise_peer_urls=elsewhere))
-            assert readiness.MOVED in caplog.text
+            await flag_warnings.warn_of_move(
+                node, cluster.config("m2", initial_advertise_peer_urls=elsewhere)
+            )
+            assert flag_warnings.MOVED in caplog.text
 
     run_with_timeout(scenario())
 

@@ -14,7 +14,7 @@ from miniraft.member.maintenance.corruption_checks import DataDiffers
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest, PutResponse
 from miniraft.server.config.values import DEFAULT_FEATURES
 from miniraft.server.peers.transport import PeerTransport
-from miniraft.server.server import RunningServer, StartError
+from miniraft.server.start.run import ReplaceKeyspace, RunningServer, StartError
 from miniraft.storage.store import Bucket
 from tests.support.damage import corrupt_revision
 from tests.support.member_processes import Processes, initial_cluster
@@ -86,7 +86,9 @@ def test_the_copy_comes_from_the_majority_and_not_from_another_member_that_diffe
             await as_asyncio(cluster.servers[asked_first.name].node.hash_store())  # which commits the change
             await cluster.stop(odd.name)
             difference = DataDiffers("db", "it differs", frozenset({intact.id}))
-            server = cluster.servers[odd.name] = RunningServer(cluster.config(odd.name), difference)
+            server = cluster.servers[odd.name] = RunningServer(
+                cluster.config(odd.name), ReplaceKeyspace(difference)
+            )
             monkeypatch.setattr(PeerTransport, "ask", ask)
             await server.prepare()
             assert await server.serve()

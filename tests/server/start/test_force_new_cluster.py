@@ -22,11 +22,11 @@ from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.server import RunningServer, StartError, start_server
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
-from miniraft.server.start.force_flag import without_used_force_flag
+from miniraft.server.start.force import Force, decide_force
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
 from tests.member.start.survivor import THREE, ConfigChange, change, log_of, store_of
-from tests.server.start.starting_member import StartingMember, bootstrap_by_flags
+from tests.server.start.starting_member import StartingMember
 from tests.support.certificates import CertificateAuthority
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux
@@ -120,7 +120,7 @@ def test_a_disk_error_aborts_the_start():
 
 # Other members --------------------------------------------------------------------------------
 def forced(m1):
-    return bootstrap_by_flags(replace(m1.config, force_new_cluster=True), m1.directory)
+    return bootstrap(m1.config, m1.directory, NO_TLS, ByFlags(), force=Force.FLAG)
 
 
 async def formed(tmp_path, **changes):
@@ -181,9 +181,10 @@ def test_the_flag_is_refused_beside_a_member_that_answers_late(tmp_path, short_f
 def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_path, short_waits, is_by_file):
     async def scenario():
         m1 = await formed(tmp_path)
-        config = replace(m1.config, force_new_cluster=True)
         with paused_process(m1.urls["m2"]), pytest.raises(BootstrapError, match="does not answer") as refused:
-            await bootstrap(config, m1.directory, NO_TLS, ByFlags(), is_forced_by_file=is_by_file)
+            await bootstrap(
+                m1.config, m1.directory, NO_TLS, ByFlags(), force=Force.FILE if is_by_file else Force.FLAG
+            )
         m1.close()
         return str(refused.value)
 
@@ -218,10 +219,11 @@ def test_a_member_is_not_lost_because_a_valid_certificate_is_refused(
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
         own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
-        config = replace(m1.config, force_new_cluster=True)
         async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
             with pytest.raises(BootstrapError, match=f"seems to run: .*{evidence}"):
-                await bootstrap(config, m1.directory, replace(own_tls, **changes), ByFlags())
+                await bootstrap(
+                    m1.config, m1.directory, replace(own_tls, **changes), ByFlags(), force=Force.FLAG
+                )
         assert m1.directory.read_identity().lineage == 0
         m1.close()
 
@@ -236,10 +238,11 @@ def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatc
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
         own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
-        config = replace(m1.config, force_new_cluster=True)
         reply = m1.description() if has_data else DescribeReply(member_name="m2", is_empty=True)
         async with fake_peer(m1.urls["m2"], reply, peer_tls):
-            starting = asyncio.create_task(bootstrap(config, m1.directory, own_tls, ByFlags()))
+            starting = asyncio.create_task(
+                bootstrap(m1.config, m1.directory, own_tls, ByFlags(), force=Force.FLAG)
+            )
             await eventually(lambda: waits(logged) or starting.done())
             assert waits(logged) == ["m2"]
             resolver.hosts["m1.test"] = ["127.0.0.1"]
@@ -263,9 +266,10 @@ def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
         own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
-        config = replace(m1.config, force_new_cluster=True)
         async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
-            starting = asyncio.create_task(bootstrap(config, m1.directory, own_tls, ByFlags()))
+            starting = asyncio.create_task(
+                bootstrap(m1.config, m1.directory, own_tls, ByFlags(), force=Force.FLAG)
+            )
             await eventually(lambda: waits(logged))
             failures.clear()  # the first start has found no m2 either
         await eventually(lambda: any("refuses connections" in text for text in failures))
@@ -290,9 +294,12 @@ def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
         own_tls, listening_tls = tls_of_m1_and_m2(tmp_path)
-        config = replace(m1.config, force_new_cluster=True)
         async with fake_peer(m1.urls["m2"], DescribeReply(start_id=b"\0\xff"), listening_tls):
-            m1.close(await bootstrap(config, m1.directory, own_tls, ByFlags(), start_id=b"\0\xff"))
+            m1.close(
+                await bootstrap(
+                    m1.config, m1.directory, own_tls, ByFlags(), force=Force.FLAG, start_id=b"\0\xff"
+                )
+            )
         assert f"{m1.urls['m2']} leads to this process" in [fields.get("reason") for _, _, fields in logged]
 
     Resolver(monkeypatch)
@@ -461,9 +468,9 @@ def test_the_file_forces_a_self_healing_member_whose_flag_is_ignored(tmp_path):
 
 
 def test_the_flag_stays_ignored_when_the_members_data_is_set_aside(tmp_path):
-    flags = asyncio.run(forced_and_grown(tmp_path))
+    asyncio.run(forced_and_grown(tmp_path))
     FormerData(tmp_path / "m1", None).set_aside()
-    assert not without_used_force_flag(flags, tmp_path / "m1").force_new_cluster
+    assert decide_force(tmp_path / "m1", has_flag=True, accepts_file=True) is Force.NONE
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from miniraft.client import Client, rpcs
+from miniraft.common.deployment import FORCE_FILE
 from miniraft.member.healing import healer
 from miniraft.pb.peer_pb2 import DescribeRequest
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberRemoveRequest
@@ -16,7 +17,8 @@ from miniraft.server.server import RunningServer
 from miniraft.server.start import self_heal
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.compose import ComposeHeal
-from miniraft.server.start.self_heal import FORCE_FILE, SelfHeal
+from miniraft.server.start.self_heal import SelfHeal
+from miniraft.server.start.statefulset_heal import StatefulSetHeal
 from miniraft.server.tls.context import TlsOptions
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -55,7 +57,7 @@ def waiting_member(tmp_path, monkeypatch):
     [
         ({}, True, ByFlags),
         ({"self_heal": True}, False, SelfHeal),
-        ({"statefulset": "etcd"}, False, SelfHeal),
+        ({"statefulset": "etcd"}, False, StatefulSetHeal),
         ({"self_heal": True}, True, ComposeHeal),
     ],
 )
@@ -188,9 +190,11 @@ def test_a_probe_that_finds_no_thread_counts_as_unanswered_and_is_logged_once(
     tmp_path, monkeypatch, caplog, probe, broken, arguments
 ):
     async def scenario():
-        placement = SelfHeal(single_config(tmp_path, self_heal=True))
+        placement = StatefulSetHeal(single_config(tmp_path, statefulset="etcd"))
         return [await as_asyncio(getattr(placement, probe)(*arguments)) for _ in range(2)]
 
-    monkeypatch.setattr(SelfHeal, broken, AsyncMock(side_effect=RuntimeError("can't start new thread")))
+    monkeypatch.setattr(
+        StatefulSetHeal, broken, AsyncMock(side_effect=RuntimeError("can't start new thread"))
+    )
     assert run_with_timeout(scenario()) == [None, None]
     assert len([record for record in caplog.records if record.exc_info]) == 1

@@ -1,0 +1,61 @@
+"""Decides whether a start is forced, and makes each request for that act only once.
+
+Suppose that --force-new-cluster is left in n1's unit file, and the cluster grows to three again. If n1 is the
+first to boot after a power failure, it finds no other member. Forcing the cluster again would drop the writes
+that only the other two have. So a forced start leaves a file, and the flag is ignored while that file exists.
+The first start without the flag removes it.
+
+A self-healing member is also forced by FORCE_FILE in its data directory. The start that finds it deletes it.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import TYPE_CHECKING
+
+from miniraft.common.deployment import FORCE_FILE
+from miniraft.datadir.disk import replace_file
+from miniraft.datadir.layout import used_force_flag_file
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+class Force(Enum):
+    """What forces a start, in the words of a message. Only `decide_force` reads the flag and the file."""
+
+    NONE = ""
+    FLAG = "--force-new-cluster"
+    FILE = f"the file {FORCE_FILE}"
+
+
+def decide_force(root: Path, *, has_flag: bool, accepts_file: bool) -> Force:
+    """Returns what forces this start on the locked data directory `root`. Raises OSError."""
+    has_file = accepts_file and (root / FORCE_FILE).exists()
+    if has_file:
+        (root / FORCE_FILE).unlink()  # first, so that a refusal does not last
+    used = used_force_flag_file(root)
+    if not used.exists():
+        if has_flag:
+            return Force.FLAG
+    elif has_flag:
+        log.event(
+            "warn",
+            "--force-new-cluster is ignored, because it has already forced this cluster",
+            cause="doubtful-setting",
+            fix=f"remove the flag. To force the cluster again on purpose, stop this member, delete {used}, "
+            "and start it with the flag",
+        )
+    else:
+        used.unlink()
+    return Force.FILE if has_file else Force.NONE
+
+
+def record_used_force_flag(root: Path) -> None:
+    """Durably records that the flag has forced the cluster. Blocks. Raises OSError.
+
+    Call it when the forced start is complete on disk, so that one that was killed can be repeated, and before
+    the member talks to anybody.
+    """
+    replace_file(used_force_flag_file(root), "While this file exists, --force-new-cluster is ignored.\n")
