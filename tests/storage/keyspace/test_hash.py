@@ -139,3 +139,10 @@ def test_a_step_of_a_hash_ends_after_its_limit():
     for _ in range(100):
         put(keyspace, b"a")
     assert len(list(keyspace.hash_in_steps(0, 10))) >= 10
+
+
+def test_zero_means_the_current_revision_also_after_a_compaction_at_zero():
+    keyspace = new_keyspace()
+    put(keyspace, b"a")
+    compact(keyspace, 0)
+    assert keyspace.hash_kv(0) == keyspace.hash_kv(2)
