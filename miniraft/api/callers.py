@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from miniraft.common import der
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -37,11 +39,5 @@ def token_of(metadata: Mapping[bytes, bytes]) -> bytes | None:
 
 @lru_cache(maxsize=1024)
 def common_name(certificate: bytes) -> str:
-    """Returns the common name in a certificate (DER), the last one if there are several, as in etcd."""
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
-
-    subject = x509.load_der_x509_certificate(certificate).subject
-    names = subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    value = names[-1].value if names else ""
-    return value if isinstance(value, str) else value.decode("utf-8", "replace")
+    """Returns the common name in a certificate (DER) that a handshake has accepted, or ""."""
+    return der.common_name(certificate)

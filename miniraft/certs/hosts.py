@@ -9,7 +9,8 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.certs import CertificateError, der
+from miniraft.certs import CertificateError
+from miniraft.common import der
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from miniraft.certs import der
 from miniraft.certs.hosts import general_name
+from miniraft.common import der
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -24,9 +24,9 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from miniraft.certs import der
 from miniraft.certs.chains import UNREADABLE, is_signed_by
 from miniraft.certs.reading import check_fields
+from miniraft.common import der
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec

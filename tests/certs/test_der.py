@@ -3,7 +3,7 @@
 import pytest
 from cryptography import x509
 
-from miniraft.certs import der
+from miniraft.common import der
 
 OCTET_STRING_TAG = 0x04
 

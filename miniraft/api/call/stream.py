@@ -205,7 +205,8 @@ class StreamCall(Call):
         if background is not None:
             background.cancel()
         if error is None:
-            self.finish()
+            with self.ending_on_error():
+                self.finish()
             self.route.endpoint.ended(OK, self)
             if self.claim is not None:
                 self.context.memory.ended(self)

@@ -123,7 +123,7 @@ class DelayedRenewals:
         if caller is None:
             return
         queued = (LeaseKeepAliveRequest.FromString(request).ID for request in requests)
-        with suppress(DecodeError, EtcdError):
+        with stream.call.ending_on_error(), suppress(DecodeError, EtcdError):
             authorization.check_user(caller)
             for lease_id in queued:
                 authorization.check_lease_write(caller, lease_id)

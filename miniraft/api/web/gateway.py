@@ -205,7 +205,8 @@ class _JsonCall(Call, Receiver):
             self._conversion = None
             self._converting_bytes = 0
             if error is None:
-                send(texts)
+                with self.ending_on_error():
+                    send(texts)
             elif not isinstance(error, Cancelled):
                 self.refuse(client_error(self.route.endpoint, error))
                 self.end(ClientGone())
@@ -331,8 +332,12 @@ class JsonStreamCall(_JsonCall, StreamCall):
             self.refuse_request(error)
         self._is_decoding = has_more
         if has_more:
-            self.service.turns.next().when_done(self._take_step)
+            self.service.turns.next().when_done(self._take_later_step)
         self.requests_taken(0, 0)
+
+    def _take_later_step(self) -> None:
+        with self.ending_on_error():
+            self._take_step()
 
     def _take_some(self) -> bool:
         """Decodes buffered requests for one step; returns whether more may be left for another step."""

@@ -1,7 +1,8 @@
-"""Reads the extensions of a certificate without interpreting them (RFC 5280, 4.1).
+"""Reads the common name and the extensions of a certificate, and nothing else of it (RFC 5280, 4.1).
 
-`cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE. So
-we read them here. The encoding is DER, in which each value consists of a tag, a length and the content.
+`cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE. It
+also refuses whole certificates that Go and OpenSSL accept, such as one with `*` in a PrintableString. So we
+read them here. The encoding is DER, in which each value consists of a tag, a length and the content.
 """
 
 from __future__ import annotations
@@ -15,6 +16,9 @@ ALTERNATIVE_NAMES_OID = "2.5.29.17"
 KEY_IDENTIFIER_OID = "2.5.29.14"
 CA_IDENTIFIER_OID = "2.5.29.35"
 _EXTENSIONS_TAG = 0xA3
+_COMMON_NAME_TYPE = (0x06, b"\x55\x04\x03")  # the object identifier 2.5.4.3
+_IS_CONSTRUCTED = 0x20  # a bit of the tag: the content consists of further values
+_WIDE_ENCODINGS = {0x1C: "utf-32-be", 0x1E: "utf-16-be"}  # of a UniversalString and a BMPString
 
 
 class Extension(NamedTuple):
@@ -23,6 +27,35 @@ class Extension(NamedTuple):
     oid: str
     is_critical: bool
     value: bytes
+
+
+def common_name(certificate: bytes) -> str:
+    """Returns the common name of a certificate's subject, the last one if there are several, as in etcd.
+
+    Returns "" if there is none, or if the subject is not in DER, which Go would refuse.
+    """
+    name = ""
+    try:
+        (_, signed_part), *_ = members(certificate)
+        sequences = [field for tag, field in elements(signed_part) if tag == SEQUENCE_TAG]
+        _algorithm, _issuer, _validity, subject, _key = sequences
+        for _, attributes in elements(subject):
+            for _, attribute in elements(attributes):
+                kind, (tag, value) = elements(attribute)
+                if kind == _COMMON_NAME_TYPE:
+                    name = "" if tag & _IS_CONSTRUCTED else _text(tag, value)
+    except ValueError:
+        return ""
+    return name
+
+
+def _text(tag: int, value: bytes) -> str:
+    if tag in _WIDE_ENCODINGS:
+        return value.decode(_WIDE_ENCODINGS[tag])
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value.decode("latin-1")  # as OpenSSL reads a T61String
 
 
 def extensions(signed_part: bytes) -> list[Extension]:
