@@ -42,6 +42,7 @@ def _keep_all(_root: Path, _wal: Path, _log: Log) -> None:
 
     In format 4 the identity may say `catching_up`. In format 5 the keyspace may hold packed values.
     In format 6 the log entry that adds a learner carries the limit on learners.
+    In format 7 the keyspace may be marked for a bump of the revision, and the log may have that bump.
     """
 
 
@@ -55,6 +56,7 @@ STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 3\n": (_keep_all, "miniraft 4\n"),
     "miniraft 4\n": (_keep_all, "miniraft 5\n"),
     "miniraft 5\n": (_keep_all, "miniraft 6\n"),
+    "miniraft 6\n": (_keep_all, "miniraft 7\n"),
 }
 
 
@@ -77,7 +79,7 @@ def upgrade(root: Path, wal: Path, log: Log) -> None:
         except (OSError, ValueError, WalError) as error:
             raise UpgradeError(f"cannot upgrade {root} from {found.strip()!r}: {_explain(error)}") from error
         found = following
-    log("info", "upgraded the data directory: earlier releases cannot open it", format=found.strip())
+    log("info", "upgraded the data directory", format=found.strip())
 
 
 def read_log_as_it_is(root: Path, wal: Path) -> RecoveredLog:

@@ -19,7 +19,7 @@ class Batch(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[_raft_pb2.Message, _Mapping]]] = ..., sent_at_ns: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction", "public_key", "reads_packed_values", "accepts_bulk_messages", "protocol")
+    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction", "public_key", "accepts_bulk_messages", "protocol")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -29,7 +29,6 @@ class Hello(_message.Message):
     CALL_KEY_FIELD_NUMBER: _ClassVar[int]
     INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     PUBLIC_KEY_FIELD_NUMBER: _ClassVar[int]
-    READS_PACKED_VALUES_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_BULK_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
@@ -41,10 +40,9 @@ class Hello(_message.Message):
     call_key: bytes
     introduction: Introduction
     public_key: bytes
-    reads_packed_values: bool
     accepts_bulk_messages: bool
     protocol: int
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., public_key: _Optional[bytes] = ..., reads_packed_values: _Optional[bool] = ..., accepts_bulk_messages: _Optional[bool] = ..., protocol: _Optional[int] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., public_key: _Optional[bytes] = ..., accepts_bulk_messages: _Optional[bool] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class Introduction(_message.Message):
     __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id", "is_catching_up", "log", "has_other_entries", "held_index")

@@ -161,7 +161,7 @@ class _Members:
             client = call.cluster.client.at(url).within(timeout_seconds, wait_for_ready=False)
             return client.call(_SAMPLE, request)
         except EtcdError as error:
-            return "its release has no top" if error.code is Code.UNIMPLEMENTED else error.message
+            return error.message
         except ValueError as error:  # an advertised URL that the client cannot use
             return str(error)
 

@@ -12,7 +12,7 @@ joined/        that of a member that received a snapshot, was defragmented, and 
 snapshot.db    a snapshot of the first, which holds what its keyspace holds
 *.json         what the release answered for each of the three (contents.py)
 
-Only restored and forced members have format 7, so it has an archive of its own, data/bump-format-7.tar.xz:
+The bump of the revision, which format 7 added, has an archive of its own, data/bump-format-7.tar.xz:
 
     python -m tests.promises.record --bump PYTHON
 
@@ -167,7 +167,7 @@ def record(python, commit=None):
 
 
 def record_bump(python):
-    """Records format 7, and returns the archive that it has written."""
+    """Records a restored directory, and returns the archive that it has written."""
     with tempfile.TemporaryDirectory() as temporary, Processes(Path(temporary)) as processes:
         directory, member = processes.directory, processes.new("bumped")
         snapshot = unpack("6", directory / "format-6") / "snapshot.db"

@@ -12,13 +12,14 @@ from miniraft.storage.store import Bucket
 DATA = Path(__file__).with_name("data")
 # A number; for a later release that wrote the same format, followed by its commit
 FORMATS = sorted(path.name.removesuffix(".tar.xz").removeprefix("format-") for path in DATA.glob("format-*"))
+BUMPED = "7, restored"  # stands for a number: the directories of format 7 that a restore has written
 _FIRST_BYTES = 1 << 20  # the rest of a log segment of the test data is preallocated space
 
 
 @functools.cache
 def _archive(number):
-    (path,) = DATA.glob(f"*format-{number}.tar.xz")
-    with tarfile.open(path) as archive:
+    name = "bump-format-7" if number == BUMPED else f"format-{number}"
+    with tarfile.open(DATA / f"{name}.tar.xz") as archive:
         return {
             entry.name: archive.extractfile(entry).read(_FIRST_BYTES) for entry in archive if entry.isfile()
         }

@@ -16,7 +16,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.programs, pytest.mark.slow]
 
 FIRST_RELEASES = {2: "965372b", 3: "8ce5d93", 4: "b5d33a54", 5: "6b634f15", 6: "ddc585ad"}  # by format
-WITH_THE_OLD_PROTOCOL = "9aec3d92"  # 0.10.1, the last one
+WITH_THE_OLD_PROTOCOL = "d48ce450"  # 0.11.10, which sends no protocol number
 TODAY = (sys.executable,)
 
 

@@ -9,7 +9,7 @@ from miniraft.datadir.upgrade import STEPS
 from miniraft.testing import Etcd
 from miniraft.tools.migrate.etcdutl.commands import run
 from tests.promises.contents import Caller, data_of, membership_of
-from tests.promises.stored import FORMATS, expected, files_in, unpack
+from tests.promises.stored import BUMPED, FORMATS, expected, files_in, unpack
 from tests.support.etcdctl import run_ours
 from tests.tools.rescue.operating import rescued
 
@@ -93,7 +93,7 @@ def test_etcdutl_defragments_a_directory(number, name, tmp_path):
 
 def test_a_restored_directory_of_format_7_is_bumped_at_its_first_start(tmp_path):
     restored = expected("6", "snapshot")["data"]
-    with serving(unpack("7", tmp_path) / "marked") as etcd:
+    with serving(unpack(BUMPED, tmp_path) / "marked") as etcd:
         bumped = int(Caller(etcd.url, "root")("kv/put", key=b"after")["header"]["revision"]) - 1
         served = data_of(etcd.url)
     assert min(map(int, served["history"])) == bumped > 10**9
@@ -102,7 +102,7 @@ def test_a_restored_directory_of_format_7_is_bumped_at_its_first_start(tmp_path)
 
 
 def test_a_bump_in_a_log_of_format_7_is_replayed_by_a_member_and_by_rescue(tmp_path):
-    root, answers = unpack("7", tmp_path) / "bumped", expected("7", "bumped")
+    root, answers = unpack(BUMPED, tmp_path) / "bumped", expected(BUMPED, "bumped")
     code, report = rescued(root, "--output", tmp_path / "rescued.db")
     assert (code, report["revision"]) == (0, answers["data"]["revision"]), report
     with serving(root) as etcd:

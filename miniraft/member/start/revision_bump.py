@@ -5,11 +5,7 @@ Such a cluster lacks some writes, and would give their revisions to new ones. A 
 
 Members are restored separately, so a restore cannot choose the new revision. It only marks the keyspace. The
 first leader then commits an entry that sets the revision and compacts all earlier ones. Until a member has
-applied that entry:
-
-- It serves no client.
-- It sends no snapshot. So a member that joins never gets the mark or the entry, and may run a release up to
-  0.11.10, which knows neither. Those releases refuse a directory that has been marked (`datadir/layout.py`).
+applied that entry, it serves no client. A member that joins meanwhile gets the mark with its snapshot.
 
 The new revision comes from the leader's clock, because nothing in a backup can tell how often it has been
 restored before. Adding a fixed amount would give two restores of one backup the same revisions.
@@ -93,7 +89,7 @@ def apply_bump(state: StateMachine, request: BumpRevision) -> None:
 class BumpProposer:
     """Proposes the bump on a leader, so that the log gets exactly one.
 
-    A second one could reach a member that has joined after the first.
+    A second one would reach members that already serve, and `Keyspace.skip_to` tells no watcher.
     """
 
     def __init__(self, member: Member, host: Host) -> None:

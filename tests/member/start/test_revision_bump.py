@@ -132,18 +132,6 @@ def test_the_log_gets_one_bump_if_the_first_leader_fails_before_it_is_committed(
     assert revision > 10**9
 
 
-def test_no_snapshot_is_offered_until_the_bump_is_stored(cluster):
-    leader = cluster.nodes[0]
-    replication, before = leader.member.raft.replication, leader.member.applied_snapshot.index
-    leader.commit_store()
-    cluster.tick()
-    assert not leader.member.is_bump_due
-    leader.member.store_committed(before)
-    assert replication.available_snapshot is None
-    leader.commit_store()
-    assert replication.available_snapshot.index > before
-
-
 def test_a_leader_warns_of_a_clock_that_is_wrong(cluster, monkeypatch):
     monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: 0)
     cluster.tick(3)

@@ -16,6 +16,7 @@ import grpc
 from miniraft.pb import peer_pb2, peer_pb2_grpc, raft_pb2
 
 DIRECTORY_ID = 1 << 63 | 7
+PROTOCOL = 1  # of `handshake.py`, which this peer cannot import
 
 
 class Follower(peer_pb2_grpc.PeerServicer):
@@ -35,7 +36,9 @@ class Follower(peer_pb2_grpc.PeerServicer):
         caller = next(batches).hello
         ids = {"cluster_id": caller.cluster_id, "member_id": caller.receiver_id}
         introduction = peer_pb2.Introduction(**ids, directory_id=DIRECTORY_ID)
-        hello = peer_pb2.Hello(**ids, receiver_id=caller.member_id, introduction=introduction)
+        hello = peer_pb2.Hello(
+            **ids, receiver_id=caller.member_id, introduction=introduction, protocol=PROTOCOL
+        )
         yield peer_pb2.MessageStreamReply(hello=hello)
         self.hellos.put(hello)
         for batch in batches:

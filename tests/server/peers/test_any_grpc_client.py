@@ -9,6 +9,7 @@ import pytest
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
 from miniraft.server.peers.codec import decode_batch
+from miniraft.server.peers.handshake import PROTOCOL
 from tests.support.peer_ends import CLUSTER_ID, End, connected, member
 from tests.support.waiting import eventually
 
@@ -47,7 +48,7 @@ class GrpcioMember(grpc.GenericRpcHandler):
 
 
 def hello():
-    return peer_pb2.Hello(cluster_id=CLUSTER_ID, member_id=2, receiver_id=1, call_key=KEY)
+    return peer_pb2.Hello(cluster_id=CLUSTER_ID, member_id=2, receiver_id=1, call_key=KEY, protocol=PROTOCOL)
 
 
 def test_grpcio_as_a_member(tmp_path):

@@ -326,11 +326,10 @@ def test_a_forced_start_at_a_lost_members_address_does_not_take_itself_for_that_
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("start_id", [b"", b"of another start"], ids=["0.11.5", "current"])
-def test_the_flag_is_refused_beside_a_starting_member_of_the_same_name(tmp_path, monkeypatch, start_id):
+def test_the_flag_is_refused_beside_a_starting_member_of_the_same_name(tmp_path, monkeypatch):
     async def scenario():
         m1 = await formed(tmp_path)
-        async with fake_peer(m1.urls["m2"], DescribeReply(member_name="m2", start_id=start_id)):
+        async with fake_peer(m1.urls["m2"], DescribeReply(member_name="m2", start_id=b"of another start")):
             with pytest.raises(StartError, match="seems to run: it is starting") as refused:
                 await start_server(with_flags_of_m2(m1))
         assert "proxy" not in str(refused.value)

@@ -381,7 +381,7 @@ def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
         (HEALING, Deployment.STATEFULSET, "helm-repairs.md#replace-a-lost-node"),
         (HEALING, Deployment.COMPOSE, "docker compose stop n3"),
         (HEALING, None, "Start it with an empty data directory"),
-        (MINIRAFT, Deployment.STATEFULSET, "on a dead node"),  # 0.11.4 lacks the metric
+        (MINIRAFT, Deployment.STATEFULSET, "on a dead node"),  # the metrics do not say whether it heals
         (MINIRAFT, None, "member add"),
         (f"{MINIRAFT}miniraft_self_heal 0", Deployment.STATEFULSET, "member add"),  # another cluster
         ("", Deployment.COMPOSE, "member add"),  # etcd

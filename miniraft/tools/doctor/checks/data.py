@@ -98,7 +98,7 @@ def _freeing(facts: Facts) -> tuple[Command, ...]:
 
 
 def _by_themselves(members: list[Answering]) -> str:
-    """Returns a sentence on --auto-defragment, for members of a release that has it."""
+    """Returns a sentence on --auto-defragment, or nothing for etcd's members, which lack it."""
     flags = {member.name: member.metrics.value("miniraft_auto_defragment") for member in members}
     if off := [name for name, is_on in flags.items() if is_on == 0]:
         return f" With --auto-defragment, {listed(off)} would defragment without an operator."
