@@ -84,7 +84,7 @@ IN_FLAGS = {
         REFUSED,
         (ADVERTISE,),
     ),
-    "http for peers": (edit("https", "http", LIST, LISTEN, ADVERTISE), WARNED, (LIST, LISTEN, ADVERTISE)),
+    "http for peers": (edit("https", "http", LIST, LISTEN, ADVERTISE), REFUSED, (LIST, LISTEN, ADVERTISE)),
     "http for clients": (edit("https", "http", LISTEN_CLIENT), WARNED, (LISTEN_CLIENT, ADVERTISE_CLIENT)),
     "no peer certificate": ({CERT: None, KEY: None}, REFUSED, (CERT, KEY)),
     "no peer CA": ({CA: None}, REFUSED, (CA,)),

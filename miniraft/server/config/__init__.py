@@ -13,6 +13,8 @@ The manual lists the main differences from etcd that an operator may notice. The
 - Some settings that etcd accepts are refused, because they cannot work as intended:
   - a certificate without its key, `--client-cert-auth` without a CA, both `--peer-cert-allowed-cn` and
     `--peer-cert-allowed-hostname`, cipher suites of which none can be used, a JWT key on the wrong curve;
+  - a rule on who may connect that cannot take effect (`certificates.py`), and a setting that is not read
+    although the data or the access to it depends on it (`unread.py`);
   - a URL with a user, a query or an empty port, and a peer URL on loopback or 0.0.0.0 for members on other
     machines;
   - at a member's first start, a peer URL that is the member's own client URL, or another member's peer URL

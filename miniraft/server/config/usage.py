@@ -23,6 +23,7 @@ Usage:
 
   miniraft --config-file FILE
     Read the settings from a YAML file; other flags and the environment are ignored.
+    If it is dangerous to ignore one of them, such as --data-dir, the member does not start.
 
   miniraft --version
     Show the version.

@@ -54,6 +54,7 @@ class Setting(NamedTuple):
     value: Any  # bool, int, float, str, a list of str, or a dict
     as_written: Any  # the same, but a number or boolean as text
     is_quoted: bool
+    unread_because: str = ""  # why etcd does not read it, if that is so
 
 
 class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
@@ -81,7 +82,7 @@ class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
 
 
 def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warnings) -> list[Setting]:
-    """Returns the settings of a YAML file. Raises ConfigError.
+    """Returns the settings of a YAML file, also those that etcd does not read. Raises ConfigError.
 
     `groups` are the key paths whose values hold nested settings.
     """
@@ -97,11 +98,14 @@ def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warn
                 return []
             if not isinstance(root, yaml.MappingNode):
                 raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
+            later: list[Setting] = []
             with contextlib.suppress(yaml.YAMLError):  # etcd does not read beyond the first document
-                if (second := composer.get_node()) is not None and not _is_null(second):
-                    fix = f"remove the --- on or before line {second.start_mark.line + 1}"
-                    warnings.add("only the first YAML document has an effect", path=path, fix=fix)
-            return list(_settings(root, (), groups, path, warnings))
+                while (document := composer.get_node()) is not None:
+                    if not _is_null(document):
+                        fix = f"remove the --- on or before line {document.start_mark.line + 1}"
+                        warnings.add("only the first YAML document has an effect", path=path, fix=fix)
+                        later += _unread(document, (), groups, "it is not in the first YAML document")
+            return [*_settings(root, (), groups, path, warnings), *later]
     except YamlError as error:
         where = f"line {error.line}: " if error.line else ""
         raise ConfigError(
@@ -172,10 +176,13 @@ def _settings(
     path: str,
     warnings: Warnings,
 ) -> Iterator[Setting]:
-    def warn(name: str, line: int) -> None:
-        warnings.add("repeated key: only the last has an effect", path=path, key=name, line=line)
+    replaced: list[Setting] = []
 
-    for name, (line, node) in _Mappings(str.lower, warn).entries(group).items():
+    def on_repeat(name: str, line: int, earlier: yaml.Node) -> None:
+        warnings.add("repeated key: only the last has an effect", path=path, key=name, line=line)
+        replaced.extend(_unread(earlier, (*outer, name), groups, f"line {line} repeats {name}"))
+
+    for name, (line, node) in _Mappings(str.lower, on_repeat).entries(group).items():
         keys = (*outer, name)
         if _is_null(node):
             continue
@@ -188,6 +195,20 @@ def _settings(
                 f"{path}, line {line}: {'.'.join(keys)} is a group of keys, not a value",
                 f"indent the keys below {name}:",
             )
+    yield from replaced
+
+
+def _unread(
+    node: yaml.Node, keys: tuple[str, ...], groups: Collection[tuple[str, ...]], reason: str
+) -> Iterator[Setting]:
+    """Yields the settings in a part of the file that etcd does not read, where no mistake is an error."""
+    if keys and keys not in groups:
+        if not _is_null(node):
+            yield Setting(keys, node.start_mark.line + 1, _value(node), _as_written(node), False, reason)
+        return
+    with contextlib.suppress(yaml.YAMLError):
+        for name, (_, inner) in _Mappings(str.lower).entries(node).items():
+            yield from _unread(inner, (*keys, name), groups, reason)
 
 
 _Entries = dict[str, tuple[int, yaml.Node]]  # key -> its line and value
@@ -196,11 +217,13 @@ _Entries = dict[str, tuple[int, yaml.Node]]  # key -> its line and value
 class _Mappings:
     """Reads each mapping only once, however many aliases it has.
 
-    `name_of` normalises a key. `on_repeat` gets the name and line of a key that replaces an earlier one.
+    `name_of` normalises a key. `on_repeat` gets the name and line of a repeated key, and its earlier value.
     """
 
     def __init__(
-        self, name_of: Callable[[str], str] = str, on_repeat: Callable[[str, int], None] | None = None
+        self,
+        name_of: Callable[[str], str] = str,
+        on_repeat: Callable[[str, int, yaml.Node], None] | None = None,
     ) -> None:
         self._name_of = name_of
         self._on_repeat = on_repeat
@@ -224,7 +247,7 @@ class _Mappings:
             name = self._name_of(key.value)
             line = key.start_mark.line + 1
             if name in own and self._on_repeat:
-                self._on_repeat(name, line)
+                self._on_repeat(name, line, own[name][1])
             own[name] = line, node
         self._known[id(group)] = merged | own
         return self._known[id(group)]

@@ -34,24 +34,12 @@ if TYPE_CHECKING:
 
 _CERTIFICATE, _KEY = "cert.pem", "key.pem"
 _EXPIRY_WARNING = timedelta(days=30)
-# Settings that have no effect with a self-signed certificate, and their neutral values.
-_CLIENT_SETTINGS: dict[str, Any] = {
-    "trusted_ca_file": "",
-    "client_cert_auth": False,
-    "client_cert_file": "",
-    "client_key_file": "",
-    "client_crl_file": "",
-    "client_cert_allowed_hostname": (),
-    "client_cert_allowed_cn": (),
-}
+# Settings that have no effect with a self-signed certificate, and their neutral values. Those that restrict
+# who may connect have already prevented the start (`config/certificates.py`).
+_CLIENT_SETTINGS: dict[str, Any] = {"client_cert_file": "", "client_key_file": ""}
 _PEER_SETTINGS: dict[str, Any] = {
-    "peer_trusted_ca_file": "",
-    "peer_client_cert_auth": False,
     "peer_client_cert_file": "",
     "peer_client_key_file": "",
-    "peer_crl_file": "",
-    "peer_cert_allowed_hostname": (),
-    "peer_cert_allowed_cn": (),
     "peer_skip_client_san_verification": False,
 }
 

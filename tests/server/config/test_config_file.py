@@ -2,9 +2,8 @@
 
 import pytest
 
-from miniraft.server.config.assembly import client_tls
-from miniraft.server.config.checks import MAX_FILE_BYTES, ConfigError
-from miniraft.server.config.load import load
+from miniraft.server.config.checks import MAX_FILE_BYTES, ConfigError, Warnings
+from miniraft.server.config.load import load, read_config_file
 from miniraft.server.config.settings import FLAGS, ServerConfig
 
 
@@ -28,7 +27,7 @@ def refused(*words):
 
 
 def test_flags_and_variables_are_ignored_with_a_file(write):
-    word = write("name: n1\nheartbeat-interval: 50\npre-vote: false\n")
+    word = write("name: n1\ndata-dir: data\nheartbeat-interval: 50\npre-vote: false\n")
     found = load([word, "--name=other", "--snapshot-count=7"], {"ETCD_NAME": "third"}).config
     assert (found.name, found.heartbeat_interval_ms, found.pre_vote) == ("n1", 50, False)
     assert found.snapshot_count == 10000
@@ -53,7 +52,7 @@ host-whitelist: a,b
 socket-options:
   reuse-port: true
 peer-transport-security:
-  allowed-cn: member
+  skip-client-san-verification: true
 client-transport-security:
   client-cert-auth: false
 discovery-config:
@@ -73,7 +72,7 @@ discovery-config:
     assert found.snapshot_catchup_entries == 9
     assert found.host_whitelist == ("a", "b")
     assert found.socket_reuse_port is True
-    assert found.peer_cert_allowed_cn == ("member",)
+    assert found.peer_skip_client_san_verification is True
 
 
 def test_the_file_may_be_json(write):
@@ -187,9 +186,9 @@ def test_utf16_is_read_and_other_encodings_are_named(tmp_path):
         ("max-wals: 1\nmax-wals: 7", "repeated key"),
         ("max-wals: 7\n---\nmax-wals: 1", "only the first YAML document"),
         ("max-wals: 7\nlisten-client-urls: http://127.0.0.1:1", "advertise-client-urls is not set"),
-        ("max-wals: 7\npeer-transport-security: {peer-client-cert-auth: true}", "protects nothing"),
-        ("max-wals: 7\nclient-cert-auth: true", "client-transport-security.client-cert-auth?"),
-        ("max-wals: 7\npeer-crl-file: a", "only on the command line"),
+        ("max-wals: 7\npeer-transport-security: {peer-client-cert-auth: false}", "protects nothing"),
+        ("max-wals: 7\nclient-cert-auth: false", "client-transport-security.client-cert-auth?"),
+        ("max-wals: 7\nraft-read-timeout: 1s", "only on the command line"),
     ],
 )
 def test_what_etcd_ignores_silently_causes_a_warning(write, text, words):
@@ -200,8 +199,8 @@ def test_what_etcd_ignores_silently_causes_a_warning(write, text, words):
 
 
 def test_allowed_common_names_of_clients(write):
-    config = load([write("client-transport-security: {allowed-cn: ['Doe, Jo', api]}")], {}).config
-    assert client_tls(config).allowed_common_names == ("Doe, Jo", "api")
+    path = write("client-transport-security: {allowed-cn: ['Doe, Jo', api]}").partition("=")[2]
+    assert read_config_file(path, Warnings()).values == {"client-cert-allowed-cn": ("Doe, Jo", "api")}
 
 
 @pytest.mark.parametrize(

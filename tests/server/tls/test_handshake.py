@@ -171,6 +171,21 @@ def test_an_intermediate_ca_can_be_revoked(ca, tmp_path):
         assert "revoked" in str(nth_refusal(refused, 1))
 
 
+def test_every_revocation_list_in_a_file_counts(ca, tmp_path):
+    first, second, allowed = (ca.issue(name) for name in ("first", "second", "allowed"))
+    lists = [Path(ca.revoke(tmp_path / "one.pem", client)).read_text() for client in (first, second)]
+    crl_file = tmp_path / "both.pem"
+    crl_file.write_text("# of the old CA\n" + "# of the new CA\n".join(lists))
+    with tls_server(ca, CertificateRules(str(crl_file))) as (address, _):
+        assert [bool(call(address, ca, client)[0]) for client in (first, second, allowed)] == [
+            False,
+            False,
+            True,
+        ]
+        crl_file.write_text(lists[0] + lists[1][:100])  # half written
+        assert not call(address, ca, allowed)[0]
+
+
 def _sign(ca, intermediate):
     """The certificate of `intermediate`, signed by `ca`, in PEM."""
     now = dt.datetime.now(dt.UTC)

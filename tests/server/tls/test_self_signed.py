@@ -50,16 +50,11 @@ def test_given_certificates_take_precedence(tmp_path, logged):
     ]
 
 
-def test_certificate_checks_are_ignored_with_a_warning(tmp_path, logged):
-    strict = config(
-        tmp_path, client_cert_auth=True, trusted_ca_file="/ca.pem", peer_cert_allowed_cn=("member",)
-    )
-    effective = with_self_signed(strict, tmp_path)
-    assert not effective.client_certificates_required
-    assert not effective.peer_certificates_required
-    assert not effective.peer_cert_allowed_cn
+def test_a_certificate_for_calls_is_ignored_with_a_warning(tmp_path, logged):
+    effective = with_self_signed(config(tmp_path, peer_client_cert_file="/calls.pem"), tmp_path)
+    assert not effective.peer_client_cert_file
     ignored = [fields["flags"] for _, message, fields in logged if message.startswith("flags without effect")]
-    assert ignored == [["--peer-cert-allowed-cn"], ["--trusted-ca-file", "--client-cert-auth"]]
+    assert ignored == [["--peer-client-cert-file"]]
 
 
 def test_a_missing_key_causes_a_new_pair_to_be_created(tmp_path):
