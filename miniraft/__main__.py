@@ -133,7 +133,7 @@ def _report(message: str, fix: str) -> None:
     from miniraft.server.reporting import log
 
     fields = {"fix": fix} if fix else {}
-    log.event("fatal", "failed to verify flags", cause="invalid-setting", error=message, **fields)
+    log.event("fatal", "failed to verify flags", fallback_cause="invalid-setting", error=message, **fields)
 
 
 def _start(loaded: Loaded, words: list[str]) -> int:

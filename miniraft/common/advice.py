@@ -9,7 +9,8 @@ A message that may end up in a member's log also marks its cause, and where its 
 
     Advice(Cause("port-in-use"), "the port is in use", Fix("; "), "stop that process")
 
-It reads as one sentence. The log has three fields for it, so that `doctor` quotes only the evidence.
+It reads as one sentence. The log has three fields for it, so that `doctor` quotes only the evidence. A cause
+is only for the log: a decision needs a value with a type, such as `Evidence` in `server/peers/diagnosis.py`.
 """
 
 from __future__ import annotations

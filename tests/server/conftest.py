@@ -1,9 +1,11 @@
 """Fixtures for the tests of the server."""
 
 import asyncio
+import logging
 
 import pytest
 
+from miniraft.common.advice import Words
 from miniraft.server.reporting import log
 from miniraft.server.server import start_server
 from miniraft.server.start import presence
@@ -12,12 +14,22 @@ from tests.support.servers import single_config
 
 @pytest.fixture
 def logged(monkeypatch):
-    """The events that are logged during the test, as (level, message, fields)."""
+    """The events that reach the log during the test, at any level, as (level, message, fields)."""
     events = []
-    monkeypatch.setattr(
-        log, "event", lambda level, message, **fields: events.append((level, message, fields))
-    )
-    return events
+
+    class Collector(logging.Handler):
+        def emit(self, record):
+            if isinstance(record.msg, log.LogEvent):
+                events.append((record.msg.level, record.msg.message, record.msg.fields))
+
+    monkeypatch.setattr(log, "_words", Words())
+    logger, collector = logging.getLogger("miniraft"), Collector()
+    level = logger.level
+    logger.setLevel(logging.DEBUG)
+    logger.addHandler(collector)
+    yield events
+    logger.removeHandler(collector)
+    logger.setLevel(level)
 
 
 @pytest.fixture
@@ -30,6 +42,7 @@ def short_first_attempt(monkeypatch):
 def short_waits(monkeypatch, short_first_attempt):
     """A starting member gives up on a silent peer after one short attempt."""
     monkeypatch.setattr(presence, "WAIT_SECONDS", 0)
+    monkeypatch.setattr(presence, "DNS_WAIT_SECONDS", 0)
 
 
 @pytest.fixture

@@ -159,7 +159,7 @@ async def _with_client_errors(work: Awaitable[Result]) -> Result:
     try:
         return await work
     except OSError as error:
-        log.event("error", "maintenance failed", cause="maintenance-failed", error=str(error))
+        log.event("error", "maintenance failed", fallback_cause="maintenance-failed", error=str(error))
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
         advice = "; free some disk space and try again" if is_full else ""
         raise EtcdError(Code.UNKNOWN, f"{error}{advice}") from error

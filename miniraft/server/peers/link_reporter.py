@@ -110,7 +110,9 @@ class LinkReporter:
         elif refusal.kind is not RefusalKind.STALE_DIRECTORY or is_repeated:
             level = "debug" if refusal.kind in TRANSIENT else "error"
             message = "peer refused the connection"
-            self._log(level, message, url, cause=f"refused-by-peer-{refusal.kind}", error=refusal.message)
+            self._log(
+                level, message, url, fallback_cause=f"refused-by-peer-{refusal.kind}", error=refusal.message
+            )
 
     def _is_diagnosis_due(self, failure: Exception) -> bool:
         """Returns whether to diagnose a failed connection now, which is expensive and so rate-limited.
@@ -134,7 +136,9 @@ class LinkReporter:
             reason = f"{url} answers, but has not accepted this member's call in time"
         else:
             reason = await explain_failure(url, failure, self._tls, has_worked=url == self._working_url)
-        self._log("warn", "cannot connect to peer, retrying", url, cause="peer-unreachable", error=reason)
+        self._log(
+            "warn", "cannot connect to peer, retrying", url, fallback_cause="peer-unreachable", error=reason
+        )
 
     # Log lines ------------------------------------------------------------------------------
     def _log(self, level: str, message: str, url: str, **fields: str) -> None:

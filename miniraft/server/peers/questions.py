@@ -11,10 +11,9 @@ from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.server.network.calls import CallError
-from miniraft.server.peers.diagnosis import explain_failure
+from miniraft.server.peers.diagnosis import Evidence, evidence_in, explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, MEMBER_MESSAGE_BYTES, SERVICE, dial, prepare
-from miniraft.server.peers.handshake import START_KEY, PeerRefusal
-from miniraft.server.tls.handshake import HandshakeRefused
+from miniraft.server.peers.handshake import START_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -24,20 +23,13 @@ if TYPE_CHECKING:
     from miniraft.server.tls.context import TlsOptions
 
 
-class PeerSilentError(PeerUnreachableError):
-    """A peer has neither answered nor refused in time. It may be slow rather than down."""
+class DescribeError(PeerUnreachableError):
+    """A peer URL has given no description. The message is for people, and `evidence` for decisions."""
 
-
-class PeerRefusingError(PeerUnreachableError):
-    """A member runs at the URL, and has refused the caller. That member may be the caller itself."""
-
-    def __init__(self, text: str, start_id_hex: bytes) -> None:
+    def __init__(self, text: str, evidence: Evidence, start_id_hex: bytes = b"") -> None:
         super().__init__(text)
-        self.start_id_hex = start_id_hex  # empty unless that member is starting
-
-
-class PeerNotAllowedError(PeerUnreachableError):
-    """The caller has refused a valid certificate for the URL, by its allowed names or its revocation list."""
+        self.evidence = evidence
+        self.start_id_hex = start_id_hex  # of a starting member that refuses; it may be the caller itself
 
 
 class QuestionChannel:
@@ -108,7 +100,7 @@ class QuestionChannel:
 async def describe_peer(
     url: str, tls: TlsOptions, timeout_ms: int, request: bytes = b""
 ) -> peer_pb2.DescribeReply:
-    """Asks the member at `url` for its ids, state and member list. Raises PeerUnreachableError.
+    """Asks the member at `url` for its ids, state and member list. Raises DescribeError.
 
     `request` is a serialized DescribeRequest, with which the caller may name itself.
     """
@@ -122,20 +114,11 @@ async def describe_peer(
     except (EtcdError, OSError) as error:
         silent = isinstance(error, TimeoutError) and not str(error)
         failure = TimeoutError(f"no answer within {timeout_ms} ms") if silent else error
-        raise _unreachable(error, await explain_failure(url, failure, tls)) from None
+        start_id_hex = dict(error.metadata).get(START_KEY, b"") if isinstance(error, CallError) else b""
+        text = await explain_failure(url, failure, tls)
+        raise DescribeError(text, evidence_in(url, error), start_id_hex) from None
     except (ValueError, DecodeError) as error:
-        raise PeerUnreachableError(f"cannot query {url}: {error}") from error
+        raise DescribeError(f"cannot query {url}: {error}", Evidence.OTHER) from error
     finally:
         if connection is not None:
             connection.close()
-
-
-def _unreachable(failure: Exception, text: str) -> PeerUnreachableError:
-    if isinstance(failure, TimeoutError):
-        return PeerSilentError(text)
-    if isinstance(failure, HandshakeRefused):
-        return PeerNotAllowedError(text)
-    # Any other error status may come from a proxy whose member is down.
-    if isinstance(failure, CallError) and isinstance(PeerRefusal.read(failure), PeerRefusal):
-        return PeerRefusingError(text, dict(failure.metadata).get(START_KEY, b""))
-    return PeerUnreachableError(text)

@@ -9,7 +9,8 @@ fields only repeat its message, or are for programs, has a `brief` sentence that
 
 A warning or error has a `cause`: an identifier that stays when its text changes, and that `doctor` looks up
 in `tools/doctor/logs/messages.toml`. It is about the member in `peer` or `member`, or else about the one in
-`local-member`, which wrote it. Its remedy is in `fix`.
+`local-member`, which wrote it. Its remedy is in `fix`. A caller that reports errors of many kinds gives a
+`fallback_cause` instead: that is logged as the cause only if the error's `Advice` has none of its own.
 
 All events go through Python's `logging`, under the name `miniraft`; messages of libraries are formatted the
 same way. Nothing is written until `configure` is called: a member embedded in another program leaves the
@@ -76,15 +77,15 @@ def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
 def _with_advice_in_fields(given: LogEvent) -> LogEvent:
     """Returns the event with the cause and remedy of each `Advice` moved to the fields `cause` and `fix`.
 
-    Texts are translated by the `Words` in use. The cause of an `Advice` replaces the caller's, because the
-    code that found the problem knows more than the code that logs it.
+    Texts are translated by the `Words` in use. The caller's `cause` counts first, then that of an `Advice`,
+    and then the caller's `fallback_cause`.
     """
-    fields = dict(given.fields)
+    fields = {"cause" if name == "fallback_cause" else name: value for name, value in given.fields.items()}
     fixes = [_words.render(fields.pop("fix", ""))]
 
     def evidence_of(text: str) -> str:
         cause, evidence, fix = split(text)
-        if cause:
+        if cause and "cause" not in given.fields:
             fields["cause"] = cause
         fixes.append(_words.render(fix))
         return _words.render(evidence)

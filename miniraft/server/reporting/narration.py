@@ -268,7 +268,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
             f"keyspace. Then run {DISARM}",
         )
-    return LogEvent("error", message, {"cause": "alarm", **fields})
+    return LogEvent("error", message, {"fallback_cause": "alarm", **fields})
 
 
 # The quota ------------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from miniraft.member.membership.member_list import MemberInfo
 from miniraft.server.config.settings import DEFAULT_PEER_URLS
 from miniraft.server.network.names import find_match
 from miniraft.server.reporting import log
-from miniraft.server.start.presence import check_presence
+from miniraft.server.start.presence import describe_running
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -88,12 +88,8 @@ def _warn_of_left_out(others: Sequence[MemberInfo], update: str) -> None:
 
 async def _warn_of_other_clusters(node: Node, others: Sequence[MemberInfo]) -> None:
     """Logs which of `others` a self-healing cluster of one will not add, because they are not empty."""
-    findings = await check_presence(others, node.transport.tls, wait_for=())
-    names = [
-        other.name
-        for other, finding in findings.items()
-        if finding.description is not None and finding.description.cluster_id != node.member.cluster_id
-    ]
+    answers = await describe_running(others, node.transport.tls)
+    names = [other.name for other, answer in answers.items() if answer.cluster_id != node.member.cluster_id]
     if names:
         log.event(
             "warn",
@@ -147,8 +143,7 @@ async def _runs_under_another_name(node: Node, own: MemberInfo, name: str) -> bo
 
     Only its name tells it from this process, to which that URL may still lead.
     """
-    findings = await check_presence([own], node.transport.tls, wait_for=())
-    answer = findings[own].description
+    answer = (await describe_running([own], node.transport.tls)).get(own)
     if answer is None or answer.member_name == name:
         return False
     return (answer.cluster_id, answer.member_id) == (node.member.cluster_id, own.id)

@@ -50,7 +50,7 @@ from miniraft.server.start.bootstrap import bootstrap, store_identity
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.comparisons import Comparisons
 from miniraft.server.start.flag_warnings import find_own_move, warn_of_flags
-from miniraft.server.start.force import Force, decide_force
+from miniraft.server.start.force import Force, decide_force, expire_force_file
 from miniraft.server.start.placement import DisownedError
 from miniraft.server.start.ports import is_any_port, open_ports
 from miniraft.server.start.readiness import wait_until_ready
@@ -220,7 +220,7 @@ class RunningServer:
             ports = await open_ports(flags, directory.root, self._resources, self._describe, on_early_call)
         config = placement.begin_run(ports.config, ports.peer_tls)
         self._force = decide_force(
-            directory.root, has_flag=flags.force_new_cluster, accepts_file=placement.accepts_force_file
+            directory.root, has_flag=config.force_new_cluster, accepts_file=placement.accepts_force_file
         )
         warnings = early_warnings.EarlyWarnings(config)
         metrics = self._new_metrics(config, warnings)
@@ -366,6 +366,9 @@ class RunningServer:
         # A member that no longer heals must not look well, and one that has lost track of a change of the
         # membership must not begin the next.
         self._own(run_once("self-heal", partial(self.placement.watch_over, node), node.fail))
+        if self.placement.accepts_force_file:
+            expire = partial(expire_force_file, Path(config.data_directory), node.service)
+            self._own(keep_running("the check for a forgotten request to force the cluster", expire))
         if config.auto_defragment:
             self._own(keep_running("--auto-defragment", lambda: run(node.defragmenter.run())))
 
@@ -391,6 +394,8 @@ class RunningServer:
             election_timeout_seconds = self._started.config.election_timeout_ms / 1000
             await self._started.ports.clients.drain(_DRAIN_ELECTION_TIMEOUTS * election_timeout_seconds)
         await self._resources.aclose()
+        if self._parts is not None:
+            self.node.cancel_timers()  # last, because closing the clients' connections may need them
 
     async def _hand_over(self) -> None:
         service = self.node.service

@@ -58,7 +58,7 @@ def test_sigquit_prints_threads_and_tasks_and_exits_with_2(tmp_path):
         threads, _, tasks = output().partition("\nTask ")
     assert "Current thread" in threads
     assert "syncs.py" in threads
-    assert " in _serve_until_stopped\n" in tasks
+    assert " in _repeat\n" in tasks
 
 
 def test_a_start_that_is_blocked_names_its_step_and_ends_on_sigquit(tmp_path):

@@ -2,9 +2,11 @@
 
 import asyncio
 import dataclasses
+from contextlib import AsyncExitStack
 
 import pytest
 
+from miniraft.common.advice import split
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position, store_config, store_position
@@ -13,11 +15,13 @@ from miniraft.pb import peer_pb2
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.server.server import RunningServer
+from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.server.start.starting_member import StartingMember
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_ports
-from tests.support.servers import single_config
-from tests.support.slow_peers import busy_peer, fake_peer
+from tests.support.servers import TestCluster, single_config
+from tests.support.slow_peers import busy_peer, fake_peer, paused_process
 from tests.support.store_commits import commit_all
 
 
@@ -96,6 +100,45 @@ def test_peers_that_are_also_starting_do_not_prevent_bootstrap(tmp_path):
             started = await m1.start()
         m1.close(started)
 
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("obstacle", ["another CA", "paused"])
+def test_no_cluster_is_formed_beside_a_peer_that_cannot_be_asked(
+    tmp_path, short_waits, monkeypatch, obstacle
+):
+    async def scenario():
+        m1 = StartingMember(tmp_path, scheme_of_m2="https")
+        issued = CertificateAuthority(tmp_path).issue("m2", ("127.0.0.1",))
+        async with AsyncExitStack() as peer:
+            if obstacle == "paused":
+                peer.enter_context(paused_process(m1.urls["m2"]))
+            else:
+                monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+                tls = TlsOptions(cert_file=issued.cert_file, key_file=issued.key_file)
+                await peer.enter_async_context(fake_peer(m1.urls["m2"], m1.description(), tls))
+            with pytest.raises(
+                BootstrapError, match=f"m2 .*{m1.urls['m2']}.*stop whatever listens"
+            ) as refused:
+                await m1.start()
+        m1.close()
+        assert [path.name for path in m1.directory.root.iterdir()] == ["lock"]
+        return split(str(refused.value)).cause
+
+    assert asyncio.run(scenario()) == ("peer-unreachable" if obstacle == "paused" else "unknown-ca")
+
+
+def test_a_late_member_is_not_kept_out_of_a_cluster_with_a_leader_by_a_paused_peer(tmp_path, monkeypatch):
+    async def scenario():
+        cluster = TestCluster(tmp_path, 5, unsafe_no_fsync=True)
+        try:
+            await asyncio.gather(*map(cluster.start, ("m1", "m2", "m3")))
+            with paused_process(cluster.peer_urls["m4"]):
+                assert (await cluster.start("m5")).node.member.raft.leader
+        finally:
+            await cluster.__aexit__()
+
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     asyncio.run(scenario())
 
 

@@ -5,6 +5,7 @@ import re
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -31,7 +32,7 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux
 from tests.support.resolver import Resolver
-from tests.support.servers import as_asyncio, single_config
+from tests.support.servers import TestCluster, as_asyncio, single_config
 from tests.support.slow_peers import busy_peer, dropped_packets, fake_peer, paused_process, waits
 from tests.support.waiting import eventually
 
@@ -220,7 +221,7 @@ def test_a_member_is_not_lost_because_a_valid_certificate_is_refused(
         m1 = await formed(tmp_path, scheme_of_m2="https")
         own_tls, peer_tls = tls_of_m1_and_m2(tmp_path)
         async with fake_peer(m1.urls["m2"], m1.description(), peer_tls):
-            with pytest.raises(BootstrapError, match=f"seems to run: .*{evidence}"):
+            with pytest.raises(BootstrapError, match=f"(seems to run|may be running): .*{evidence}"):
                 await bootstrap(
                     m1.config, m1.directory, replace(own_tls, **changes), ByFlags(), force=Force.FLAG
                 )
@@ -228,6 +229,7 @@ def test_a_member_is_not_lost_because_a_valid_certificate_is_refused(
         m1.close()
 
     Resolver(monkeypatch)
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     asyncio.run(scenario())
@@ -303,6 +305,7 @@ def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged
         assert f"{m1.urls['m2']} leads to this process" in [fields.get("reason") for _, _, fields in logged]
 
     Resolver(monkeypatch)
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     asyncio.run(scenario())
@@ -463,6 +466,25 @@ def test_the_file_forces_a_self_healing_member_whose_flag_is_ignored(tmp_path):
         assert await is_forced_by(replace(flags, self_heal=True))
         assert (tmp_path / "m1" / "force-new-cluster.used").exists()
 
+    asyncio.run(scenario())
+
+
+def test_the_file_is_deleted_once_the_cluster_has_quorum_and_not_before(tmp_path, monkeypatch, logged):
+    async def scenario():
+        async with TestCluster(tmp_path, 2, unsafe_no_fsync=True) as cluster:
+            await cluster.stop("m1")
+            service = (await cluster.start("m1", self_heal=True)).node.service
+            await cluster.stop("m2")
+            monkeypatch.setattr(service, "read_index", reads := Mock(wraps=service.read_index))
+            file.touch()
+            await eventually(lambda: reads.call_count > 1, "a read that has failed")
+            assert file.exists()
+            await cluster.start("m2")
+            await eventually(lambda: "deleted, because the cluster has quorum" in str(logged), "the warning")
+            assert not file.exists()
+
+    file = tmp_path / "m1" / "force-new-cluster"
+    monkeypatch.setattr("miniraft.server.start.force._LOOK_SECONDS", 0.01)
     asyncio.run(scenario())
 
 

@@ -1,22 +1,22 @@
 """What a starting member concludes from each thing that it may find at another member's peer URL."""
 
 import asyncio
+import errno
+import socket
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import DescribeReply
-from miniraft.server.network.listener import Listener
-from miniraft.server.peers.server import PeerServer
-from miniraft.server.start.presence import Presence, check_presence
-from miniraft.server.tls.context import TlsOptions
+from miniraft.server.start.compose import ComposeHeal
+from miniraft.server.start.presence import Presence, Search, may_be_running
+from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.resolver import Resolver
 from tests.support.slow_peers import fake_peer, paused_process, waits
 from tests.support.waiting import eventually
-
-UNDECIDED = (Presence.UNREACHABLE, Presence.UNRESPONSIVE, Presence.STARTING)
 
 
 def new_url():
@@ -27,9 +27,19 @@ def member(number, *urls):
     return MemberInfo(number, f"m{number}", urls, (), False)
 
 
-async def presences(*members):
-    findings = await check_presence(members, TlsOptions(), wait_for=UNDECIDED)
-    return [finding.presence for finding in findings.values()]
+async def presences(*members, tls=None, **search):
+    """Returns what is found of each member; GONE for all that a start may overlook."""
+    findings = await may_be_running(members, Search(tls or TlsOptions(), **search))
+    return [findings[each].presence if each in findings else Presence.GONE for each in members]
+
+
+@pytest.fixture
+def one_attempt(monkeypatch):
+    for name, value in {"WAIT_SECONDS": 0, "DNS_WAIT_SECONDS": 0, "_FIRST_TIMEOUT_MS": 60_000}.items():
+        monkeypatch.setattr(f"miniraft.server.start.presence.{name}", value)
+
+
+either_start = pytest.mark.parametrize("is_first_start", [False, True])
 
 
 def test_a_refused_connection_and_a_name_that_does_not_resolve_need_no_wait(monkeypatch, logged):
@@ -45,7 +55,7 @@ def test_a_refused_connection_and_a_name_that_does_not_resolve_need_no_wait(monk
         (DescribeReply(member_name="m2"), Presence.STARTING),
         (DescribeReply(member_name="m2", is_empty=True), Presence.GONE),
         (DescribeReply(member_name="m2", cluster_id=1), Presence.GONE),
-        (DescribeReply(member_name="another"), Presence.GONE),
+        (DescribeReply(member_name="another"), Presence.STARTING),
     ],
 )
 def test_the_answer_at_any_url_counts(monkeypatch, reply, expected):
@@ -71,15 +81,86 @@ def test_all_members_are_asked_before_any_has_been_given_up(short_first_attempt,
     assert asyncio.run(scenario()) == [Presence.GONE, Presence.GONE]
 
 
-def test_a_member_whose_certificate_is_not_trusted_runs_nevertheless(tmp_path):
-    async def scenario():
-        url = new_url().replace("http:", "https:")
-        issued = CertificateAuthority(tmp_path).issue("m2", ("127.0.0.1",))
-        tls = TlsOptions(cert_file=issued.cert_file, key_file=issued.key_file)
-        listener = Listener(PeerServer(DescribeReply, tls), [url], tls)
-        await listener.start()
-        found = await presences(member(2, url))
-        await listener.stop(1)
-        return found
+@either_start
+@pytest.mark.parametrize(
+    "mistake", ["another CA", "another host", "no common version", "no certificate", "http"]
+)
+def test_a_failed_handshake_is_no_proof_of_absence(tmp_path, one_attempt, mistake, is_first_start):
+    authority = CertificateAuthority(tmp_path)
+    issued = authority.issue("m2", ("m9.test",) if mistake == "another host" else ("127.0.0.1",))
+    listening = TlsOptions(
+        cert_file=issued.cert_file,
+        key_file=issued.key_file,
+        trusted_ca_file=authority.cert_file,
+        require_client_certificate=mistake == "no certificate",
+        limits=TlsLimits(max_version="TLS1.2"),
+    )
+    calling = TlsOptions(
+        trusted_ca_file="" if mistake == "another CA" else authority.cert_file,
+        limits=TlsLimits("TLS1.3" if mistake == "no common version" else "TLS1.2"),
+    )
 
-    assert asyncio.run(scenario()) == [Presence.UNVERIFIED]
+    async def scenario():
+        plain = new_url()
+        url = plain.replace("http:", "https:")
+        async with fake_peer(url, DescribeReply(is_empty=True), listening):
+            listed = member(2, plain if mistake == "http" else url)
+            return await presences(listed, tls=calling, is_first_start=is_first_start)
+
+    assert asyncio.run(scenario()) == [Presence.UNKNOWN]
+
+
+@either_start
+@pytest.mark.parametrize(
+    "error",
+    [
+        OSError(errno.EMFILE, "no descriptor"),
+        FileNotFoundError(errno.ENOENT, "own.crt"),
+        ValueError("unforeseen"),
+    ],
+)
+def test_a_failure_of_the_caller_is_no_proof_of_absence(monkeypatch, one_attempt, error, is_first_start):
+    monkeypatch.setattr("miniraft.server.peers.questions.dial", AsyncMock(side_effect=error))
+    assert asyncio.run(presences(member(2, new_url()), is_first_start=is_first_start)) == [Presence.UNKNOWN]
+
+
+def test_a_socket_that_does_not_exist_is_proof(tmp_path, logged):
+    assert asyncio.run(presences(member(2, f"unix://{tmp_path}/m2"))) == [Presence.GONE]
+    assert not waits(logged)
+
+
+def test_a_host_without_a_route_counts_as_lost_only_after_the_wait(monkeypatch, one_attempt, logged):
+    no_route = AsyncMock(side_effect=OSError(errno.EHOSTUNREACH, "no route"))
+    monkeypatch.setattr("miniraft.server.peers.questions.dial", no_route)
+    assert (asyncio.run(presences(member(2, new_url()))), waits(logged)) == ([Presence.GONE], ["m2"])
+
+
+@pytest.fixture
+def failing_resolver(monkeypatch):
+    resolver = Resolver(monkeypatch)
+    resolver.before_answer = Mock(side_effect=socket.gaierror(socket.EAI_AGAIN, "no answer"))
+    return resolver
+
+
+@either_start
+def test_a_resolver_that_fails_is_no_proof_of_absence(failing_resolver, one_attempt, logged, is_first_start):
+    found = asyncio.run(presences(member(2, "http://m2.test:2380"), is_first_start=is_first_start))
+    assert found == [Presence.UNRESOLVED]
+    assert [(level, fields["cause"]) for level, _, fields in logged] == [("warn", "dns")]
+
+
+def test_the_wait_for_the_resolver_ends_with_its_answer(failing_resolver, monkeypatch, logged):
+    async def scenario():
+        asking = asyncio.create_task(presences(member(2, "http://m2.test:2380")))
+        await eventually(lambda: waits(logged))
+        failing_resolver.before_answer = Mock()
+        return await asking
+
+    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
+    assert asyncio.run(scenario()) == [Presence.GONE]
+
+
+def test_under_compose_a_failed_lookup_counts_as_lost_after_the_wait(failing_resolver, one_attempt, logged):
+    stopped = member(2, "http://n2:2380")
+    found = asyncio.run(presences(stopped, running_members_resolve=ComposeHeal.running_members_resolve))
+    assert (found, waits(logged)) == ([Presence.GONE], ["m2"])

@@ -45,7 +45,7 @@ def migrate_at_start(config: ServerConfig) -> bool:
         log.event(
             "fatal",
             "cannot start",
-            cause="start-failed",
+            fallback_cause="start-failed",
             error=with_remedy(error, config.data_directory, config.wal_dir),
         )
         return False
