@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py import process_tree
 from miniraft.cli.failure import CommandError
-from miniraft.common.program import module_command
+from miniraft.common.child_python import module_command
 from miniraft.common.system import IS_WINDOWS, clock
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from typing import Any
 from benchmarks import machine
 from benchmarks.embed.instance import IN_FLIGHT
 from benchmarks.environment import interrupt_on_signals
-from miniraft.common.program import install_command
+from miniraft.common.shell_commands import install_command
 from miniraft.embed import new_secret
 from miniraft.testing.resources import HeldPorts
 

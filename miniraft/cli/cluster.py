@@ -6,22 +6,21 @@ import math
 import time
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
-from miniraft.cli.failure import CommandError, bad_arguments, server_error
+from miniraft.cli.endpoints import url_of, urls_of
+from miniraft.cli.failure import CommandError, server_error
 from miniraft.cli.options import DAY_SECONDS
+from miniraft.cli.parallel import in_parallel
+from miniraft.cli.tls_flags import check_tls_flags, http_context, tls_files
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
-from miniraft.client.transport.endpoints import address, uses_tls
-from miniraft.client.transport.endpoints import connect as open_socket
 from miniraft.client.transport.interfaces import ConnectionFailure
 from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
 from miniraft.common.advice import Advice, Setting
-from miniraft.common.system import WAIT_SLICE_SECONDS
 from miniraft.errors import Code, NoLeader
 
 if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterator
 
     from google.protobuf.message import Message
 
@@ -30,12 +29,9 @@ if TYPE_CHECKING:
     from miniraft.cli.quorum import LostQuorum
     from miniraft.client.connection import Answer, FailedAttempt
     from miniraft.client.rpcs import Rpc
-    from miniraft.client.transport.certificates import TlsFiles
     from miniraft.client.transport.diagnosis import Cause
     from miniraft.client.transport.interfaces import Transport
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 _SHORTEST_REQUEST_SECONDS = 0.001
 _SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections with more frequent pings
@@ -44,8 +40,6 @@ _COUNT_SECONDS = 2.0  # for each question that counts the members
 _QUICK_COUNT_SECONDS = 0.5  # the same, if a member may really hang
 _QUIET_RETRY_SECONDS = 2.0  # an ordinary election ends sooner, and needs no notice
 _MAY_BE_APPLIED = "The write was sent and may still be applied. Repeating it may apply it twice."
-_HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
-_HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 
 
 class Cluster:
@@ -101,7 +95,7 @@ class Cluster:
         login = client._connection.login
         if login and login.token is None:  # a login needs the quorum that is in doubt
             client = client._with(login=None)
-        ask = partial(quorum.ask, client, partial(_http_context, self._options), timeout_seconds)
+        ask = partial(quorum.ask, client, partial(http_context, self._options), timeout_seconds)
         return quorum.explain(in_parallel(ask, self.urls))
 
     def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
@@ -290,55 +284,6 @@ def credentials(options: Options, console: Console, prompt: str) -> tuple[str, s
     return name, password if colon else console.read_password(prompt)
 
 
-def check_tls_flags(options: Options) -> None:
-    """Raises CommandError if --cert, --key and --cacert do not fit together."""
-    for name in ("cert", "key", "cacert"):
-        if name in options.given and not options[name]:
-            raise bad_arguments(f"empty string is passed to --{name} option")
-    if bool(options["cert"]) != bool(options["key"]):
-        raise bad_arguments(
-            f"KeyFile and CertFile must both be present[key: {options['key']}, cert: {options['cert']}]",
-            Advice(
-                "Give both ",
-                Setting("--cert"),
-                " and ",
-                Setting("--key"),
-                ": the client certificate and its private key.",
-            ),
-        )
-
-
-def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
-    """Returns the credentials for TLS connections.
-
-    Raises CommandError (exit 128) for files that are missing or invalid.
-    """
-    from miniraft.client.transport.certificates import TlsFiles, make_context
-
-    files = (options["cacert"], options["cert"], options["key"])
-    try:
-        verify = not options["insecure-skip-tls-verify"]
-        return TlsFiles(files, partial(make_context, verify=verify, server_name=options.server_name))
-    except ValueError as error:
-        raise bad_arguments(
-            str(error), "The files must be in PEM format, and the key must belong to the certificate."
-        ) from None
-    except OSError as error:
-        problem = (error.strerror or str(error)).lower()
-        raise bad_arguments(f"open {error.filename}: {problem}") from None
-
-
-def _http_context(options: Options) -> ssl.SSLContext:
-    from miniraft.client.transport.certificates import make_context
-
-    files = (options["cacert"], options["cert"], options["key"])
-    context = make_context(
-        *files, verify=not options["insecure-skip-tls-verify"], server_name=options.server_name
-    )
-    context.set_alpn_protocols(["http/1.1"])
-    return context
-
-
 class UnreachableError(CommandError):
     """No endpoint served a request. `causes` has the cause at each endpoint."""
 
@@ -401,85 +346,3 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
         )
         causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}
     return UnreachableError(causes)
-
-
-def in_parallel(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
-    """Calls `work` for each item in a separate thread; returns the results in order.
-
-    Raises the first error of `work`. An interrupt does not wait for the threads.
-    """
-    from threading import Thread
-
-    numbered = list(enumerate(items))
-    results: dict[int, Result] = {}
-    errors: list[Exception] = []
-
-    def run(number: int, item: Item) -> None:
-        try:
-            results[number] = work(item)
-        except Exception as error:  # noqa: BLE001 (the caller raises it)
-            errors.append(error)
-
-    threads = [Thread(target=run, args=pair, daemon=True) for pair in numbered[1:]]
-    for thread in threads:
-        thread.start()
-    if numbered:
-        run(*numbered[0])
-    for thread in threads:
-        while thread.is_alive():
-            thread.join(WAIT_SLICE_SECONDS)
-    if errors:
-        raise errors[0]
-    return [results[number] for number, _ in numbered]
-
-
-def urls_of(options: Options, console: Console) -> dict[str, str]:
-    """Maps each endpoint as it was written to its URL. Raises CommandError if none is valid.
-
-    Others are left out with a warning: etcdctl treats them like members that are down.
-    """
-    urls: dict[str, str] = {}
-    problems: list[CommandError] = []
-    for endpoint in filter(None, options.endpoints):
-        try:
-            urls[endpoint] = url_of(endpoint, options, may_probe=console.connect is None)
-        except CommandError as error:
-            problems.append(error)
-    if not urls:
-        raise problems[0]
-    for problem in problems:
-        console.error_line(f"Warning: left out {problem.message}.")
-    return urls
-
-
-def url_of(endpoint: str, options: Options, *, may_probe: bool) -> str:
-    """Returns the URL of an endpoint. Raises CommandError.
-
-    TLS is chosen by its scheme, or else by that of the first endpoint, or else by the flags. If that leaves
-    the choice open and `may_probe` is set, it connects to the server to find out.
-    """
-    first = options.endpoints[0].lower()
-    has_scheme = first.startswith(("http://", "https://", "unixs:"))
-    try:
-        url = address(endpoint, tls=uses_tls(first) if has_scheme else options.wants_tls)
-    except ValueError as error:
-        raise CommandError(str(error)) from None
-    # Two command lines are in use for servers with and without TLS, so the server decides: unix:// with
-    # certificates, and --insecure-skip-tls-verify alone, which turns TLS on only since etcdctl 3.6.
-    skips_verification = options["insecure-skip-tls-verify"]
-    if url.startswith("unix:"):
-        is_open = options.wants_tls or skips_verification
-    else:
-        is_open = skips_verification and not (has_scheme or "://" in endpoint or uses_tls(url))
-    if is_open and may_probe and not _answers_without_tls(url, options.connect_timeout_seconds):
-        return url.replace(":", "s:", 1)
-    return url
-
-
-def _answers_without_tls(url: str, timeout_seconds: float) -> bool:
-    try:
-        with open_socket(url, timeout_seconds) as connection:
-            connection.sendall(_HTTP2_GREETING)
-            return connection.recv(len(_HTTP2_GREETING)).startswith(_HTTP2_SETTINGS, _HTTP2_TYPE_AT)
-    except OSError:
-        return False

@@ -15,7 +15,7 @@ from miniraft.cli.console import to_bytes
 from miniraft.cli.invocation import TOOLS
 from miniraft.cli.options import variable
 from miniraft.common.advice import LONG_COMMAND_TIMEOUT
-from miniraft.common.program import windows_command, windows_word
+from miniraft.common.shell_commands import windows_command, windows_word
 from miniraft.common.system import IS_WINDOWS
 
 if TYPE_CHECKING:

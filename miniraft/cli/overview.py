@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from miniraft.common.program import most_similar
+from miniraft.common.spelling import most_similar
 
 CLIENT = "miniraft.cli.invocation"  # its commands need only a connection, so they also run on Windows
 

@@ -6,7 +6,7 @@ import os
 import sys
 from pathlib import Path
 
-from miniraft.common.program import python_command
+from miniraft.common.child_python import python_command
 from miniraft.embed.directory import EmbedError
 
 _NAMES = ("python", "pypy", "platform-python")

@@ -20,7 +20,7 @@ import traceback
 from typing import TYPE_CHECKING, Any
 
 from miniraft.common import system
-from miniraft.common.program import python_command
+from miniraft.common.child_python import python_command
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:

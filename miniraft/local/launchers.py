@@ -6,7 +6,7 @@ import os
 import shlex
 from typing import TYPE_CHECKING
 
-from miniraft.common.program import module_command
+from miniraft.common.child_python import module_command
 from miniraft.common.small_file import replace_small_file
 
 if TYPE_CHECKING:

@@ -21,12 +21,12 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cli.cluster import in_parallel
 from miniraft.cli.command import command
 from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_arguments
 from miniraft.cli.flags import DURATION, Flag, number, string
 from miniraft.cli.keys import values
 from miniraft.cli.keys.selection import key_fields, to_json, wants_json
+from miniraft.cli.parallel import in_parallel
 from miniraft.client import EtcdError
 from miniraft.client.rpcs import Rpc
 from miniraft.common.gotext import humanize_bytes, quote

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from miniraft.cli.cluster import in_parallel
+from miniraft.cli.parallel import in_parallel
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 

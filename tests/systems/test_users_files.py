@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.common.program import python_command
+from miniraft.common.child_python import python_command
 from tests.support.patience import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]

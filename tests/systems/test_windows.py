@@ -7,7 +7,7 @@ import pytest
 from miniraft.cli import command_lines, options
 from miniraft.cli.console import Console
 from miniraft.client.transport import diagnosis
-from miniraft.common.program import windows_command
+from miniraft.common.shell_commands import windows_command
 from miniraft.tools.doctor.command import line_of
 from miniraft.tools.doctor.report import Command
 

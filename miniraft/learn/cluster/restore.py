@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from miniraft.common import system
-from miniraft.common.program import module_command
+from miniraft.common.child_python import module_command
 from miniraft.learn.cluster.control import ask, is_running, wait_until_ready
 from miniraft.learn.cluster.run import locked
 from miniraft.local.layout import as_typed

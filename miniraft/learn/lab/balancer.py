@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 from typing import TYPE_CHECKING
 
-from miniraft.common.program import module_command
+from miniraft.common.child_python import module_command
 from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:

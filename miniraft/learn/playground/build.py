@@ -28,7 +28,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
-from miniraft.common.program import install_command
+from miniraft.common.shell_commands import install_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable

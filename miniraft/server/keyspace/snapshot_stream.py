@@ -24,7 +24,7 @@ from asyncio.tasks import sleep
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.program import module_command
+from miniraft.common.child_python import module_command
 from miniraft.datadir.keyspace.store_committer import MAX_READERS
 from miniraft.datadir.space import OutOfSpaceError, free_disk_bytes
 

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 import orjson
 
 from miniraft.common.version import STORAGE_VERSION
-from miniraft.server.peers.handshake import PeerRefusal, check_certificate
+from miniraft.server.peers.caller_certificate import check_certificate
+from miniraft.server.peers.handshake import PeerRefusal
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
 from miniraft.common import system
-from miniraft.common.program import install_command
+from miniraft.common.shell_commands import install_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ from functools import cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from miniraft.cli.cluster import in_parallel
+from miniraft.cli.parallel import in_parallel
 from miniraft.cli.splits import Standpoint, sides_of
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb

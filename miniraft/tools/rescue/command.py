@@ -128,8 +128,8 @@ def _declared(lost: str, outcome: Outcome) -> Loss:
     """
     if not lost:
         return Loss()
-    from miniraft.cli.cluster import in_parallel
     from miniraft.cli.liveness import sign_of_life
+    from miniraft.cli.parallel import in_parallel
     from miniraft.tools.rescue.judging.roster import label
 
     locked = {directory.id: directory.name for directory in outcome.evidence.members if directory.is_in_use}

@@ -11,7 +11,7 @@ from cryptography import x509
 from miniraft.certs.hosts import CertificateNames
 from miniraft.server.bridge import run as as_asyncio
 from miniraft.server.network import names
-from miniraft.server.peers import handshake
+from miniraft.server.peers import caller_certificate
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import StartError
 from miniraft.server.start import by_flags, flag_warnings
@@ -120,7 +120,7 @@ def test_a_callers_names_are_looked_up_at_once_and_the_first_match_decides(resol
     def covers(*hosts):
         pem = Path(CertificateAuthority(tmp_path).issue("m", hosts=hosts).cert_file).read_bytes()
         found = CertificateNames(x509.load_pem_x509_certificate(pem))
-        return run_with_timeout(handshake._covers_source(found, "127.0.0.1"))
+        return run_with_timeout(caller_certificate._covers_source(found, "127.0.0.1"))
 
     assert covers("*.test")
     assert not covers("b.test", "*.other")

@@ -16,7 +16,7 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.server.config.assembly import peer_tls
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.network.calls import CallError
-from miniraft.server.peers import handshake
+from miniraft.server.peers import caller_certificate, handshake
 from miniraft.server.peers.dialing import (
     CONFIRM,
     CUT,
@@ -412,10 +412,10 @@ def test_a_callers_address_is_matched_by_dns_in_both_directions(tmp_path, monkey
     async def addresses_of(name):
         return [("127.0.0.1" if name == "here.test" else "127.0.0.2", socket.AF_INET)]
 
-    monkeypatch.setattr(handshake, "addresses_of", addresses_of)
-    monkeypatch.setattr(handshake, "name_of", AsyncMock(return_value="a.reverse.test"))
+    monkeypatch.setattr(caller_certificate, "addresses_of", addresses_of)
+    monkeypatch.setattr(caller_certificate, "name_of", AsyncMock(return_value="a.reverse.test"))
     pem = Path(CertificateAuthority(tmp_path).issue("caller", names).cert_file).read_text()
     caller = Mock(host="127.0.0.1", certificate=ssl.PEM_cert_to_DER_cert(pem))
     with nullcontext() if is_accepted else pytest.raises(handshake.PeerRefusal, match="is not covered"):
-        asyncio.run(handshake.check_certificate(TlsOptions(), caller, ["known.test"]))
-    asyncio.run(handshake.check_certificate(TlsOptions(checks_source=False), caller))
+        asyncio.run(caller_certificate.check_certificate(TlsOptions(), caller, ["known.test"]))
+    asyncio.run(caller_certificate.check_certificate(TlsOptions(checks_source=False), caller))

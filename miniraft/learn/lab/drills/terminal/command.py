@@ -9,7 +9,8 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.common.program import python_command, report_output_error
+from miniraft.common.child_python import python_command
+from miniraft.common.program import report_output_error
 from miniraft.learn.lab.drills.site import load
 from miniraft.local.launchers import write_launcher
 from miniraft.local.state import ClusterError
