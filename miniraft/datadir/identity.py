@@ -50,4 +50,14 @@ def restored_identity(store: LmdbStore) -> DirectoryIdentity:
     Members that are restored from the same data arrive at the same lineage without talking. Blocks.
     """
     store.commit_now()
-    return new_identity(SystemRandom(), _RESTORED_BIT | store.committed_state().hash())
+    return new_identity(SystemRandom(), restored_lineage(store))
+
+
+def restored_lineage(store: LmdbStore) -> int:
+    """Returns the lineage of a restored keyspace that has not applied any entry yet. Blocks."""
+    return _RESTORED_BIT | store.committed_state().hash(with_membership=False)
+
+
+def is_restored_lineage(lineage: int) -> bool:
+    """Whether a lineage comes from a restore. That of a forced start is a random number of 64 bits."""
+    return _RESTORED_BIT <= lineage < 2 * _RESTORED_BIT

@@ -21,7 +21,7 @@ FIRST_TERM = 1  # of a new or restored cluster, until its first election
 # Keys in Bucket.META
 APPLIED_INDEX_KEY = b"consistent_index"
 TERM_KEY = b"term"
-_CONFIG_KEY = b"confState"
+CONFIG_KEY = b"confState"
 NUMBER = struct.Struct(">Q")
 
 
@@ -42,7 +42,7 @@ def store_config(store: Store, config: ConfigState) -> None:
     if config.learners:
         state["learners"] = list(config.learners)
     state["auto_leave"] = False
-    store.put(Bucket.META, _CONFIG_KEY, json.dumps(state, separators=(",", ":")).encode())
+    store.put(Bucket.META, CONFIG_KEY, json.dumps(state, separators=(",", ":")).encode())
 
 
 def load_position(store: Store) -> SnapshotMetadata:
@@ -67,7 +67,7 @@ def load_number(store: Store, bucket: Bucket, key: bytes) -> int:
 
 
 def _load_config(store: Store) -> ConfigState:
-    value = store.get(Bucket.META, _CONFIG_KEY)
+    value = store.get(Bucket.META, CONFIG_KEY)
     if value is None:
         return ConfigState((), ())
     try:
@@ -75,5 +75,5 @@ def _load_config(store: Store) -> ConfigState:
         voters = tuple(sorted(int(member_id) for member_id in state.get("voters") or ()))
         learners = tuple(sorted(int(member_id) for member_id in state.get("learners") or ()))
     except (AttributeError, TypeError, ValueError) as error:
-        raise ValueError(f"meta/{_CONFIG_KEY.decode()} cannot be read ({error}): {value[:200]!r}") from error
+        raise ValueError(f"meta/{CONFIG_KEY.decode()} cannot be read ({error}): {value[:200]!r}") from error
     return ConfigState(voters, learners)

@@ -123,7 +123,7 @@ def start(base, wal):
                 return "damaged"
             with closing(store):
                 state = load_position(store).index
-                check_fit(recovered, state)
+                check_fit(recovered, load_position(store))
                 assert store.get(Bucket.KEY, b"data") == b"as of %d" % state
         else:
             directory.open_keyspace().close()

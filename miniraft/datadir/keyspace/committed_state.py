@@ -13,7 +13,7 @@ from google_crc32c import extend
 from miniraft.datadir.disk import FILE_MODE
 from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, as_os_error
 from miniraft.datadir.keyspace.packing import plain_runs
-from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
+from miniraft.member.position import APPLIED_INDEX_KEY, CONFIG_KEY, TERM_KEY
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _LOG_POSITION_KEYS = frozenset((APPLIED_INDEX_KEY, TERM_KEY))  # in the table `meta`
+_MEMBERSHIP_BUCKETS = (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER)
 
 
 def all_runs(transaction: Any, tables: Tables, name: str) -> Runs:
@@ -80,13 +81,14 @@ class CommittedState:
 
         self._use(work)
 
-    def hash(self) -> int:
+    def hash(self, *, with_membership: bool = True) -> int:
         """Returns a hash over the checksums of all pairs except the log position. Blocks.
 
         Members that have applied the same entries have the same hash, unless their versions of miniraft
-        compute it differently. Raises StoreDamaged.
+        compute it differently. Without `with_membership`, the hash is that of a store that has no members
+        yet. Raises StoreDamaged.
         """
-        return self._use(self._hash)
+        return self._use(lambda: self._hash(with_membership=with_membership))
 
     def read(self, consume: Callable[[Runs], None]) -> None:
         """Passes all pairs, verified, to a function such as `LmdbStore.load`. Blocks. Raises StoreDamaged."""
@@ -126,16 +128,19 @@ class CommittedState:
         finally:
             os.close(descriptor)
 
-    def _hash(self) -> int:
+    def _hash(self, *, with_membership: bool = True) -> int:
+        left_out = _LOG_POSITION_KEYS if with_membership else _LOG_POSITION_KEYS | {CONFIG_KEY}
         checksum: int = 0
         try:
             for bucket in Bucket:
                 checksum = extend(checksum, BUCKET_NAMES[bucket])
+                if bucket in _MEMBERSHIP_BUCKETS and not with_membership:
+                    continue
                 for keys, stored, _ in plain_runs(self._transaction, self._tables, bucket, self._name):
                     counted = stored
                     if bucket is Bucket.META:
                         pairs = zip(keys, stored, strict=True)
-                        counted = [value for key, value in pairs if key not in _LOG_POSITION_KEYS]
+                        counted = [value for key, value in pairs if key not in left_out]
                     checksum = extend(checksum, b"".join([value[-CHECKSUM_BYTES:] for value in counted]))
         except lmdb.Error as error:
             raise as_os_error(error, Path(self._name)) from error

@@ -249,7 +249,7 @@ def plan_new_cluster(recovered: RecoveredLog, store: Store, max_learners: int) -
     `max_learners` is the limit for membership changes in the log that carry none.
     """
     position = load_position(store)
-    check_fit(recovered, position.index)
+    check_fit(recovered, position)
     member_id = recovered.metadata.member_id
     if not position.index:
         raise BootstrapError(

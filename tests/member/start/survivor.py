@@ -29,12 +29,12 @@ def info(member_id, **changes):
 THREE = (info(1), info(2), info(3))
 
 
-def store_of(members, applied=APPLIED):
+def store_of(members, applied=APPLIED, term=TERM):
     store = MemoryStore()
     for member in members:
         write_member(store, member)
     store_config(store, config_of(members))
-    store_position(store, applied, TERM)
+    store_position(store, applied, term)
     return store
 
 

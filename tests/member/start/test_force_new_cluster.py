@@ -109,7 +109,7 @@ def test_an_uncommitted_last_removal_is_committed():
 def test_the_new_term_is_above_every_term_on_disk():
     assert plan_new_cluster(log_of(term=7), store_of(THREE), 1).hard_state.term == 8
     empty = RecoveredLog(WalMetadata(9, 1), HardState(2, 0, 0), SnapshotMetadata(12, 5, ConfigState(())), [])
-    plan = plan_new_cluster(empty, store_of(THREE), 1)
+    plan = plan_new_cluster(empty, store_of(THREE, term=5), 1)
     assert plan.hard_state == HardState(6, 1, 12)
     assert plan.changes[0].index == 13
 
@@ -117,7 +117,7 @@ def test_the_new_term_is_above_every_term_on_disk():
 def test_entries_superseded_by_a_snapshot_are_not_restored():
     recovered = log_of()
     recovered.snapshot = SnapshotMetadata(START, TERM + 1, ConfigState((1, 2, 3)))
-    plan = plan_new_cluster(recovered, store_of(THREE, applied=START), 1)
+    plan = plan_new_cluster(recovered, store_of(THREE, applied=START, term=TERM + 1), 1)
     assert plan.hard_state.commit == START
     assert plan.changes[0].index == START + 1
 

@@ -7,6 +7,7 @@ import fcntl
 from contextlib import ExitStack, closing, contextmanager
 from typing import TYPE_CHECKING
 
+from miniraft.common.procedures import mixed_histories
 from miniraft.common.version import API_VERSION
 from miniraft.datadir import layout
 from miniraft.etcd_files import UnusableError
@@ -15,6 +16,7 @@ from miniraft.etcd_files.log.membership import decode_snap_file, from_buckets
 from miniraft.etcd_files.log.wal import LogReader
 from miniraft.etcd_files.snapshot.contents import BoltContents, applied_index, value_of
 from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, NewerFormatError, check_storage_version
+from miniraft.raft.entry import EntryKind
 from miniraft.tools.migrate.in_place import MigrationError
 from miniraft.tools.migrate.in_place.conversion import EtcdMember
 
@@ -68,7 +70,23 @@ def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[E
             keyspace = opened.enter_context(closing(BoltContents(received)))
         snap_file = decoded.get((log.snapshot.index, log.snapshot.term))
         index, stored = applied_index(keyspace), _stored_membership(keyspace)
+        _check_same_history(root, log, keyspace)
         yield EtcdMember(log, snap_file, index, stored, _is_3_6_or_later(keyspace)), keyspace
+
+
+def _check_same_history(root: Path, log: EtcdLog, keyspace: Contents) -> None:
+    """Raises MigrationError if a keyspace that etcdutl has restored was copied beside an old log.
+
+    Such a keyspace claims to have applied only the first entries, which add the members. The log of a
+    restored directory begins after those. If the log has them, they cannot have written any key.
+    """
+    index = applied_index(keyspace)
+    if log.snapshot.index or index > log.last_index:
+        return
+    has_applied_writes = any(entry.kind != EntryKind.CONFIG_CHANGE for entry in log.between(0, index))
+    if not has_applied_writes and any(keys for keys, _ in keyspace.runs(b"key")):
+        evidence = "the keyspace has keys, although it has applied none of the log's writes"
+        raise MigrationError(f"cannot migrate etcd's data in {root}, because " + mixed_histories(evidence))
 
 
 def _segments(root: Path, wal: Path) -> list[Path]:

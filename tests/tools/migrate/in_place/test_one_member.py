@@ -218,6 +218,22 @@ def test_a_directory_that_etcdutl_restored(member, version, flags, tmp_path):
 
 
 @pytest.mark.programs
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_restored_keyspace_beside_etcds_old_log_is_refused(member, version, tmp_path):
+    call = etcd(member, version)
+    call.put(b"in the backup")
+    real("etcdctl", "--endpoints", member.client, "snapshot", "save", tmp_path / "backup.db", version=version)
+    call.put(b"later")
+    member.kill()
+    restored = tmp_path / "restored"
+    real("etcdutl", "snapshot", "restore", tmp_path / "backup.db", "--data-dir", restored, version=version)
+    shutil.copy(restored / "member" / "snap" / "db", member.data / "member" / "snap" / "db")
+    miniraft(member)
+    assert "the keyspace and the write-ahead log do not belong together" in refusal(member)
+    assert is_etcds_directory(member.data)
+
+
+@pytest.mark.programs
 def test_a_log_in_a_wal_dir(member, tmp_path):
     wal = tmp_path / "wal"
     call = etcd(member, "3.5", "--wal-dir", str(wal))
