@@ -18,6 +18,7 @@ from miniraft.pb.auth_pb2 import Permission
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
 from tests.support.auth_client import METHODS, PATIENCE_SECONDS, Failure, GrpcClient, JsonClient, tls_context
 from tests.support.certificates import CertificateAuthority
+from tests.support.committed import wait_until_committed
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
@@ -440,8 +441,7 @@ def test_users_survive_a_restart_but_tokens_do_not(tmp_path):
             assert client.call("Range", rpc.RangeRequest(key=b"a"), token).count == 1
             if attempt == 0:  # a login that is replayed from the log makes its token again
                 client.call("Put", rpc.PutRequest(key=b"a", value=b"after the login"), token)
-                keyspace = tmp_path / "data" / "member" / "snap" / "db"
-                until(lambda: b"after the login" in keyspace.read_bytes(), "a commit of the keyspace")  # noqa: B023
+                wait_until_committed(tmp_path / "data", b"after the login")
             else:
                 client.call("AuthDisable", rpc.AuthDisableRequest(), client.login("root", "p"))
                 assert client.call("Range", rpc.RangeRequest(key=b"x")).count == 1

@@ -9,7 +9,8 @@ import socket
 import pytest
 
 from miniraft.certs import client_certificate
-from miniraft.client import Client
+from miniraft.client import Client, UnavailableError
+from miniraft.errors import UnhealthyCluster
 from miniraft.learn.cluster.control import ask, control_server
 from miniraft.learn.cluster.restore import restore
 from miniraft.learn.cluster.run import Options, difference, locked, prepare
@@ -25,7 +26,7 @@ from tests.learn.cluster.helpers import async_test
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import fork_server
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, until
 
 
 @contextlib.asynccontextmanager
@@ -75,46 +76,79 @@ def names(supervisor):
 
 @pytest.mark.slow
 @async_test
-async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_path):
-    snapshot = tmp_path / "backup.db"
-    directory = tmp_path / "cluster"
-    directory.mkdir()
-    async with cluster(directory, 1, tls=True) as supervisor:
-        page_port, steps = supervisor.cluster.layout.page_port, []
-        await through(supervisor, "n1", put("a\u202eb", "1"))
-        await told(supervisor, "write", 'n1 put "a\\u202eb"')
-        done = await asyncio.to_thread(ask, directory, "add", "", steps.append)
+async def test_one_member_grows_to_three_through_learners(tmp_path):
+    async with cluster(tmp_path, 1, tls=True) as supervisor:
+        steps = []
+        done = await asyncio.to_thread(ask, tmp_path, "add", "", steps.append)
         assert done["message"].startswith("n2 is a voter: alive 2/2, quorum 2")
         assert [
             step.split()[:3] for step in steps if not step.startswith(("waiting ", "the endpoints "))
         ] == [
             ["etcdctl-py", "member", "add"],
-            ["miniraft", "--name=n2", f"--data-dir={directory / 'n2'}"],
+            ["miniraft", "--name=n2", f"--data-dir={tmp_path / 'n2'}"],
             ["etcdctl-py", "member", "promote"],
         ]
         await supervisor.execute("add", "n4")
         await told(
             supervisor, "membership", "n4 has caught up and was promoted to a voter: 3 voters, quorum 2"
         )
+
+
+@pytest.mark.slow
+@async_test
+async def test_a_key_that_would_reverse_the_text_is_shown_escaped(tmp_path):
+    async with cluster(tmp_path, 1) as supervisor:
+        await through(supervisor, "n1", put("a\u202eb", "1"))
+        await told(supervisor, "write", 'n1 put "a\\u202eb"')
+
+
+async def replace_the_first_member(directory):
+    """Leaves a stopped cluster of n2 and n4, which began as n1. Returns the port of its web UI."""
+    async with cluster(directory, 1, tls=True) as supervisor:
+        await through(supervisor, "n1", put("a", "1"))
+        await supervisor.execute("add", "n2")
+        await supervisor.execute("add", "n4")
         await supervisor.execute("remove", "n1")
-        assert (directory / "n1.old" / "member").exists()
-    async with cluster(directory) as supervisor:
+        return supervisor.cluster.layout.page_port
+
+
+@pytest.mark.slow
+@async_test
+async def test_changed_members_and_their_ports_survive_a_stop(tmp_path):
+    page_port = await replace_the_first_member(tmp_path)
+    assert (tmp_path / "n1.old" / "member").exists()
+    async with cluster(tmp_path) as supervisor:
         assert names(supervisor) == list(supervisor.cluster.processes) == ["n2", "n4"]
         assert supervisor.cluster.layout.page_port == page_port
-        assert difference(supervisor.cluster.layout, Options(directory, base_port=page_port + 1)) == ""
+        assert difference(supervisor.cluster.layout, Options(tmp_path, base_port=page_port + 1)) == ""
+
+
+@pytest.mark.slow
+@async_test
+async def test_changed_members_are_restored_and_can_take_back_a_removed_one(tmp_path):
+    snapshot, directory = tmp_path / "backup.db", tmp_path / "cluster"
+    directory.mkdir()
+    await replace_the_first_member(directory)
+    async with cluster(directory) as supervisor:
         await through(
             supervisor, "n4", lambda client: snapshot.write_bytes(b"".join(client.maintenance.snapshot()))
         )
-        await through(supervisor, "n4", put("a\u202eb", "2"))
+        await through(supervisor, "n4", put("a", "2"))
         await asyncio.to_thread(restore, layouts.load(directory), snapshot, str)
         await told(supervisor, "restore", "the cluster was restored")
         await supervisor.execute("add", "")
         assert names(supervisor) == ["n1", "n2", "n4"]
-        assert await through(supervisor, "n1", lambda client: client.get("a\u202eb").text) == "1"
-    (directory / "n1.old").rename(directory / "n1.old7")  # as if the user had deleted the earlier ones
-    with locked(directory):
-        prepare(Options(directory, 1, free_ports(2)[0], False, fresh=True))
-        assert {path.name for path in directory.iterdir()} == {"lock", "cluster.json"}
+        assert await through(supervisor, "n1", lambda client: client.get("a").text) == "1"
+
+
+@pytest.mark.slow
+@async_test
+async def test_a_fresh_start_also_deletes_the_data_of_removed_members(tmp_path):
+    await replace_the_first_member(tmp_path)
+    (tmp_path / "n1.old").rename(tmp_path / "n1.old7")  # as if the user had deleted the earlier ones
+    with locked(tmp_path):
+        prepare(Options(tmp_path, 1, free_ports(2)[0], False, fresh=True))
+        assert {path.name for path in tmp_path.iterdir()} == {"lock", "cluster.json"}
 
 
 @pytest.mark.slow
@@ -190,12 +224,17 @@ async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(t
         await settled(supervisor)
 
         def remove(client):
-            with contextlib.suppress(Exception):  # refused until they have been connected for 5 s
+            """Returns whether n1 accepts. It refuses until it has been connected to n2 for five seconds."""
+            try:
                 client.cluster.remove(supervisor.source.model.members[1].id)
+            except UnavailableError as error:
+                if UnhealthyCluster.message not in str(error):
+                    raise
+                return False
+            return True
 
-        while names(supervisor) != ["n1"]:
-            await through(supervisor, "n1", remove)
-            await asyncio.sleep(0.5)
+        await through(supervisor, "n1", lambda client: until(lambda: remove(client), "a healthy cluster"))
+        await eventually(lambda: names(supervisor) == ["n1"], "n2 is no longer listed")
         assert supervisor.source.view().member("n2").role == "removed"
         assert quorum_words(supervisor.source.view()) == "alive 1/1, quorum 1, can lose 0"
         await supervisor.execute("remove", "n2")

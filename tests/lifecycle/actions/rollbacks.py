@@ -9,6 +9,7 @@ import signal
 from dataclasses import dataclass
 
 from tests.lifecycle.actions.base import Action
+from tests.support.committed import committed_index
 
 _MINORITY, _MAJORITY, _ALL = "a minority", "a majority", "all"
 
@@ -40,6 +41,12 @@ def _start_and_write(operator, member):
     member.start()
     operator.wait_until_serving(member)
     operator.write(10)
+
+
+def _wait_for_commit(cluster, member):
+    """Waits until a kill can no longer make the member forget the reports by which it recognises a copy."""
+    applied = cluster.until(member.status, f"the status of {member.name}").raftAppliedIndex
+    cluster.until(lambda: committed_index(member.data) >= applied, f"{member.name} to commit its keyspace")
 
 
 def put_back_copy(member):
@@ -88,7 +95,7 @@ class RollBack(Action):
         mark = model.mark()
         for member in cluster.running_voters():
             cluster.until(member.catch_up, f"{member.name} to hold every acknowledged write")
-        operator.let_keyspaces_commit()
+            _wait_for_commit(cluster, member)
         operator.traffic.hurry(20)
         cluster.stop(stopped)
         if self.share != _MINORITY:

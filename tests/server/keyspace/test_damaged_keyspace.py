@@ -8,7 +8,9 @@ import pytest
 
 from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse
+from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import put_operation
+from tests.support.committed import committed_values, wait_until_committed
 from tests.support.damage import damage_value
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.pages import PAGE_BYTES
@@ -32,12 +34,8 @@ def cluster(tmp_path):
         for first in range(0, KEYS, 20):
             members[0].call("KV/Txn", TxnRequest(success=puts[first : first + 20]), TxnResponse)
         for member in members:
-            retry_until(lambda: last_is_on_disk(member), f"everything in the file of {member.name}")  # noqa: B023
+            wait_until_committed(member.data, MARK + b"%03d" % (KEYS - 1))
         yield members
-
-
-def last_is_on_disk(member):
-    return MARK + b"%03d" % (KEYS - 1) in file_of(member).read_bytes()
 
 
 def file_of(member):
@@ -107,7 +105,7 @@ def test_damage_in_a_compressed_value_is_repaired_with_a_copy_that_is_still_comp
     value = mark + incompressible(10_000) + bytes(1_000_000)
     member.call("KV/Put", PutRequest(key=b"k999", value=value), PutResponse)
     for holder in cluster:
-        retry_until(lambda: mark in file_of(holder).read_bytes(), f"it is in the file of {holder.name}")  # noqa: B023
+        wait_until_committed(holder.data, mark)
     damage_value(file_of(member), mark)
 
     def is_repaired():
@@ -140,7 +138,8 @@ def half_a_file(member):
 def has_stored_its_report(member):
     """Whether the member has stored the entry in which it published its position after its start."""
     pattern = rb'"name":"%s"[^{}]*"heldIndex":(\d+)' % member.name.encode()
-    return any(int(index) > FIRST_INDEX for index in re.findall(pattern, file_of(member).read_bytes()))
+    stored = b"".join(committed_values(member.data, Bucket.MEMBERS))
+    return any(int(index) > FIRST_INDEX for index in re.findall(pattern, stored))
 
 
 @pytest.mark.parametrize("fault", [damaged_value, no_file, empty_file, half_a_file])
@@ -193,7 +192,7 @@ def test_a_single_member_stops_and_says_how_to_restore(tmp_path):
         member.call(
             "KV/Put", PutRequest(key=b"k000", value=MARK + b"000"), PutResponse, timeout=PATIENCE_SECONDS
         )
-        retry_until(lambda: MARK in file_of(member).read_bytes(), "it is in the file")
+        wait_until_committed(member.data, MARK)
         damage(member)
         process = member.process
         member.process = None  # may end at any time

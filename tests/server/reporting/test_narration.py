@@ -1,6 +1,7 @@
 """The log lines that describe an election."""
 
 import errno
+from operator import itemgetter
 
 import pytest
 
@@ -20,6 +21,7 @@ from miniraft.raft.observation import (
     VoteReceived,
 )
 from miniraft.server.reporting.narration import disk_failure
+from tests.raft.harness import RaftCluster, entries_of
 
 NAMES = {1: "m1", 2: "m2", 3: "m3"}
 
@@ -163,15 +165,20 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     ]
 
 
-def test_fields_contain_the_vote_counts():
-    event = new_narrator().describe(VoteReceived(3, 2, False, VoteResult.LOG_BEHIND, 1, 1, 2), 0)
-    assert event.fields["voter"] == "m2"
-    assert (event.fields["granted_count"], event.fields["rejected_count"], event.fields["quorum"]) == (
-        1,
-        1,
-        2,
-    )
-    assert event.level == "info"
+def test_the_fields_of_a_real_election_count_the_votes_as_they_arrive():
+    """Of five members, m2 refuses m1, because it has a longer log. The votes of two others are enough."""
+    cluster = RaftCluster(voters=(1, 2, 3, 4, 5), logs={2: entries_of(1)}, terms={2: 1}, pre_vote=False)
+    cluster.elect(1)
+    votes = [seen for seen in cluster.hosts[1].observations if type(seen) is VoteReceived]
+    lines = [new_narrator().describe(vote, 0) for vote in votes]
+    counts = itemgetter("voter", "granted", "granted_count", "rejected_count", "quorum")
+    assert [counts(line.fields) for line in lines] == [
+        ("m1", True, 1, 0, 3),
+        ("m2", False, 1, 1, 3),
+        ("m3", True, 2, 1, 3),
+        ("4", True, 3, 1, 3),
+    ]
+    assert {line.level for line in lines} == {"info"}
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ import re
 import socket
 import tracemalloc
 from datetime import UTC, datetime, timedelta
-from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,7 @@ import pytest
 import miniraft
 from miniraft.common.loss import without_destructive_advice
 from miniraft.server.peers.handshake import RefusalKind
-from miniraft.tools.doctor.logs.lines import _classify, classify
+from miniraft.tools.doctor.logs.lines import classify
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
 from tests.support.etcdctl import run_ours
 from tests.tools.doctor.log_reports import findings, problems, report
@@ -412,9 +411,11 @@ def test_evidence_that_is_not_quoted_is_counted(peers, rest):
     assert finding["evidence"][3:] == rest
 
 
-def test_slow_requests_that_differ_only_in_their_keys_are_classified_once():
-    _classify.cache_clear()
-    names = ["".join(letters) for letters in permutations("bcdf")]
-    kinds = {classify(line("apply request took too long", request=f'key:"/web-{name}" ')) for name in names}
-    assert [kind.message for kind in kinds] == [classify(slow(0)[0]).message]
-    assert _classify.cache_info().misses <= 2  # those, and the line without a key
+@pytest.mark.parametrize("key", ["/web-bcdf", "/database space exceeded", "/panic: lost leader"])
+def test_the_key_of_a_slow_request_does_not_change_what_its_line_means(key):
+    def kind_with(key):
+        return classify(line("apply request took too long", request=f'key:"{key}" '))
+
+    assert kind_with(key).message == classify(slow(0)[0]).message
+    # A log can have millions of such lines, each with another key, so they share one result.
+    assert kind_with(key) is kind_with("/another")
