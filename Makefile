@@ -6,9 +6,9 @@
 # make image         build the container image
 # make bench         compare the speed with etcd's
 # make check         check formatting and types, test the packages without I/O
-# make test          the same, and all quick tests that need only Python
+# make test          the same, the other quick tests, and a few real clusters
 # make test-changed  the tests that your changes affect; ARGS=--list names them
-# make test-all      also those that are slow, or need etcd, Docker or a browser
+# make test-all      also those in real time, or with etcd, Docker or a browser
 #                    ARGS=--help lists its stages; ARGS=--resume continues
 # make test-long     tests too long for test-all, and fresh seeds for MINUTES=30
 # make test-drills   every drill with each of its causes
@@ -35,7 +35,7 @@ unexport PYTHONDONTWRITEBYTECODE
 unexport PYTHONSAFEPATH
 # Nothing is written outside the checkout and the temporary directory.
 export PIP_NO_CACHE_DIR = 1
-# The markers of the tests that `make test` leaves out
+# The markers of the tests that are slow, or need more than Python
 LONG := slow or programs or variation
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
@@ -85,14 +85,16 @@ cluster: $(VENV)/installed
 
 PYTEST = $(BIN)/pytest --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
 
-# Runs the slow type check in parallel with the quick tests and prints its output after theirs.
+# Runs the slow type check in parallel with the quick tests. Its output is shown only if it has failed, so
+# that otherwise the output ends with pytest's result.
 define pytest_and_lint
 	@mkdir -p build
-	$(MAKE) --no-print-directory $(1) >build/lint.txt 2>&1 & \
-	$(PYTEST) -m 'not ($(LONG))' $(2); tests=$$?; \
-	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
+	@$(MAKE) --no-print-directory $(1) >build/lint.txt 2>&1 & \
+	$(PYTEST) $(2); tests=$$?; \
+	wait $$!; lint=$$?; [ $$lint = 0 ] || cat build/lint.txt; exit $$((tests + lint))
 endef
 
+# Without a path or -m, pytest chooses the quick tests: see tests/conftest.py.
 test: WORKERS = $(shell PYTHONSAFEPATH= $(BIN)/python -m tests.gate.workers)
 test: $(VENV)/installed-test
 	$(call pytest_and_lint,lint-python)
@@ -121,7 +123,7 @@ test-chart-situations: $(VENV)/installed-dev
 # These tests do not wait for other processes.
 check: WORKERS = auto
 check: $(VENV)/installed-test
-	$(call pytest_and_lint,lint,$(WITHOUT_IO))
+	$(call pytest_and_lint,lint,-m 'not ($(LONG))' $(WITHOUT_IO))
 
 # An environment of its own, with each `name>=version` of the dependencies as `name==version`.
 LOWEST := build/lowest

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from miniraft.server.network.descriptors import raise_descriptor_limit
-from tests.gate import durations
+from tests.gate import durations, failures, real_time
 from tests.support import requirements
 from tests.support.environment import clean_environment
 
@@ -85,10 +85,12 @@ def pytest_report_header(config):
 
 def pytest_configure(config):
     if _has_no_selection(config):
-        config.option.markexpr = f"not ({requirements.LONG})"
+        config.option.markexpr = requirements.QUICK
     if config.option.color == "auto":
         config.option.color = _COLOUR
     config.pluginmanager.register(durations.Plugin(config))
+    config.pluginmanager.register(failures.Plugin(config))
+    config.pluginmanager.register(real_time)
     if config.getoption("hypothesis_seed") is not None:  # which `derandomize` would override
         settings.register_profile("seeded", settings.get_profile("miniraft"), derandomize=False)
         settings.load_profile("seeded")

@@ -25,6 +25,9 @@ from tests.support.requirements import needs_linux
 from tests.support.waiting import until
 from tests.support.watch_client import WatchClient
 
+pytestmark = pytest.mark.real_time
+
+
 KIB = 1024
 WATCH = "/etcdserverpb.Watch/Watch"
 PUT = "/etcdserverpb.KV/Put"

@@ -21,6 +21,9 @@ from tests.support.memory_service import MEMBER_ID, MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 # name: type, of everything the public dashboards and alerts use
 DASHBOARD = {
     "etcd_server_has_leader": "gauge",

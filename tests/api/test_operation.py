@@ -22,6 +22,9 @@ from tests.support.json_messages import read_message, spelled
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.real_time
+
+
 # The equivalent of a file in proto/.
 SERVICE = """
     name: "text.proto"

@@ -153,6 +153,7 @@ def api():
         yield api
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("path", [operation.path for operation in ETCDS])
 def test_by_grpc(api, path):
     operation = BY_PATH[path]
@@ -179,6 +180,7 @@ def test_by_grpc(api, path):
     assert "unexpected" not in text
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("levels", [48, 49, 60])
 def test_the_nesting_of_transactions_has_a_limit_with_a_name(api, levels):
     raw = embedded(b"\x12", embedded(b"\x12", embedded(b"\x0a", b"nested")))  # success: put the key
@@ -189,6 +191,7 @@ def test_the_nesting_of_transactions_has_a_limit_with_a_name(api, levels):
     assert levels == 48 or answer.grpc_message.endswith("nested too deeply: use at most 48 levels")
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("path", BY_PATH)
 def test_bytes_that_are_not_a_message_are_refused(api, path):
     answer = request(api.address, path, [framed(b"\x08")])  # field 1 without its value
@@ -197,6 +200,7 @@ def test_bytes_that_are_not_a_message_are_refused(api, path):
     assert answer.grpc_message == f"grpc: error unmarshalling request: not a {expected} message"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("prefix", [PREFIX, "/v3beta/", "/v3alpha/"])
 @pytest.mark.parametrize(
     ("operation", "path"), [(operation, path) for operation in ETCDS for path in operation.json]

@@ -119,6 +119,7 @@ def test_a_block_without_table_entries_is_always_valid():
         assert dict(decoder.decode(header_block(2379, "/other")))[":path"] == "/other"
 
 
+@pytest.mark.real_time
 def test_a_stream_respects_its_window(ends):
     ends.send(SETTINGS, 0, 0, b"\0\4" + (10).to_bytes(4, "big"))
     stream = ends.connection.call(b"", b"123456", 0.0, more=True)
@@ -130,6 +131,7 @@ def test_a_stream_respects_its_window(ends):
     assert ends.data() == [(1, b"abcdef")]
 
 
+@pytest.mark.real_time
 def test_a_changed_window_applies_to_open_streams(ends):
     stream = ends.connection.call(b"", b"123456", 0.0, more=True)
     ends.send(SETTINGS, 0, 0, b"\0\4" + (10).to_bytes(4, "big"))
@@ -137,6 +139,7 @@ def test_a_changed_window_applies_to_open_streams(ends):
     assert ends.data() == [(1, b"123456")]
 
 
+@pytest.mark.real_time
 def test_all_streams_share_the_window_of_the_connection(ends):
     half = b"x" * 40_000
     for _ in range(2):
@@ -146,6 +149,7 @@ def test_all_streams_share_the_window_of_the_connection(ends):
     assert ends.data() == [(3, half)]
 
 
+@pytest.mark.real_time
 def test_window_updates_for_received_data(ends, monkeypatch):
     monkeypatch.setattr(http2_client, "STREAM_WINDOW", 100)
     monkeypatch.setattr(http2_client, "CONNECTION_WINDOW", 150)
@@ -159,6 +163,7 @@ def test_window_updates_for_received_data(ends, monkeypatch):
     ]
 
 
+@pytest.mark.real_time
 def test_messages_are_reassembled(ends):
     ends.connection.call(b"", b"", 0.0)
     bytes_sent = framed(b"first") + framed(b"") + framed(b"second")
@@ -167,6 +172,7 @@ def test_messages_are_reassembled(ends):
     assert ends.messages == [(1, b"first"), (1, b""), (1, b"second")]
 
 
+@pytest.mark.real_time
 def test_the_status_in_any_encoding(ends):
     statuses = ["0", "0", "14", "0", "14", "14"]
     for _ in statuses:
@@ -176,12 +182,14 @@ def test_the_status_in_any_encoding(ends):
     assert ends.ends == [(2 * place + 1, int(status)) for place, status in enumerate(statuses)]
 
 
+@pytest.mark.real_time
 def test_a_reset_call_has_no_status(ends):
     ends.connection.call(b"", b"", 0.0)
     ends.send(RST_STREAM, 0, 1, b"\0\0\0\7")
     assert ends.ends == [(1, RESET)]
 
 
+@pytest.mark.real_time
 def test_nothing_is_reported_of_a_cancelled_call(ends):
     ends.on_message = lambda connection, stream, message: (
         ends.messages.append(message),
@@ -196,6 +204,7 @@ def test_nothing_is_reported_of_a_cancelled_call(ends):
     assert ends.heard() == [(RST_STREAM, 0, 1, b"\0\0\0\10")]
 
 
+@pytest.mark.real_time
 def test_the_reason_of_a_goaway_is_reported(ends):
     with pytest.raises(ConnectionError, match="too many pings"):
         ends.send(GOAWAY, 0, 0, bytes(8) + b"too many pings")

@@ -13,6 +13,9 @@ from benchmarks.locks import PREFIX, PREFIX_END, Service
 from benchmarks.measure import measure
 from miniraft.pb.lock_pb2 import LockResponse, UnlockResponse
 
+pytestmark = pytest.mark.real_time
+
+
 UNAVAILABLE = 14
 
 

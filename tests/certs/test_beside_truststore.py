@@ -11,6 +11,9 @@ from tests.support.client_api import served
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.real_time
+
+
 PROGRAM = """
 import asyncio, os, ssl, sys
 import pytest, truststore

@@ -68,6 +68,7 @@ def test_a_member_warns_of_its_intermediate_ca_when_it_loads_the_file(tmp_path):
     assert [text for text in ("expires soon", MIDDLE_ENDS, "intermediate CA") if text not in warning] == []
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("only_looks", [False, True])
 def test_doctor_reports_the_intermediate_ca_that_a_member_presents(tmp_path, only_looks):
     tls = Tls(write(tmp_path / "own.crt", LEAF, MIDDLE), str(tmp_path / "own.key"))

@@ -112,6 +112,7 @@ def test_a_client_certificate_does_not_open_the_peer_port(certs):
         handshake(certs, "n1-server", "client", "ca", "ca", "elsewhere")
 
 
+@pytest.mark.real_time
 def test_new_key_replaces_only_the_files_of_that_member(tmp_path):
     directory = CertificateDirectory(tmp_path / "out")
     make(directory, TWO_MEMBERS)
@@ -278,6 +279,7 @@ def test_a_wildcard_matches_one_label(tmp_path):
     assert not CertificateNames(certificate).covers("a.b.example.org")
 
 
+@pytest.mark.real_time
 def test_concurrent_runs_create_one_set(tmp_path):
     directory = tmp_path / "out"
     failures = []
@@ -308,6 +310,7 @@ def test_the_owner_gets_everything_but_the_keys_of_the_cas(tmp_path):
     assert directory.stat().st_uid == 12345
 
 
+@pytest.mark.real_time
 def test_the_command_prints_its_results_and_the_flags_to_use(tmp_path):
     directory = tmp_path / "out"
     result = run("--out", str(directory), "--member", "n1=10.0.0.1")
@@ -329,6 +332,7 @@ def test_the_command_prints_its_results_and_the_flags_to_use(tmp_path):
     assert run("--out", str(directory), "--quiet", "--renew", "--member", "n1=10.0.0.2").stdout == ""
 
 
+@pytest.mark.real_time
 def test_usage_errors(tmp_path):
     assert run("--nosuch").returncode == 2
     assert "not a directory" in run("--out", "/dev/null").stderr.lower()

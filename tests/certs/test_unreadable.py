@@ -71,6 +71,7 @@ def test_the_start_with_a_self_signed_certificate(directory, kind):
         _check_pair(damage(directory / "n1-peer.crt", kind), directory / "n1-peer.key")
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("file", "kind"), [*(("n1-server", kind) for kind in OF_THE_NAMES_OR_KEY), ("ca", "version")]
 )

@@ -72,6 +72,7 @@ def test_etcdutl_names_the_cause(line, cause):
     assert cause in error_of(line, etcdutl)
 
 
+@pytest.mark.real_time
 def test_advice_repeats_no_password():
     for line in ("get k --user=\u201croot:hunter2\u201d", "get k \u2013user=root:hunter2"):
         text = error_of(line)
@@ -79,6 +80,7 @@ def test_advice_repeats_no_password():
         assert "hunter2" not in text
 
 
+@pytest.mark.real_time
 def test_ordinary_text_gets_no_advice():
     for line in ("put k 'a \u2013 b \u201cc\u201d d'", "put -- k \u2013prefix", "get -rev 1 k"):
         text = error_of(line)
@@ -86,11 +88,13 @@ def test_ordinary_text_gets_no_advice():
         assert "version 2" not in text
 
 
+@pytest.mark.real_time
 def test_a_variable_of_version_two_points_to_the_new_one(member):
     ours = run_ours("get", "k", environment=member | {"ETCDCTL_CA_FILE": "ca.crt"})
     assert "Use ETCDCTL_CACERT." in ours.error_text
 
 
+@pytest.mark.real_time
 def test_a_dash_that_changes_the_meaning_is_reported_and_deletes_nothing(member):
     for key in ("a", "z"):
         run_ours("put", key, "1", environment=member)
@@ -120,6 +124,7 @@ def test_the_first_wrong_word_is_reported(line, said):
     assert said in error_of(line)
 
 
+@pytest.mark.real_time
 def test_a_put_of_two_words_stores_nothing_and_suggests_quotes(member):
     ours = run_ours("put", "A", "hello", "world", environment=member)
     assert (ours.code, ours.out) == (128, b"")
@@ -128,6 +133,7 @@ def test_a_put_of_two_words_stores_nothing_and_suggests_quotes(member):
     assert not run_ours("put", "A", "hello world", environment=member).error_text
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("lines", ['"{}"\n"{}"\n', '\n"{}"\r\n"{}"'])
 def test_of_quoted_endpoints_on_several_lines_the_first_counts(member, lines):
     """jq prints such a value if its flag -r is forgotten."""
@@ -136,5 +142,6 @@ def test_of_quoted_endpoints_on_several_lines_the_first_counts(member, lines):
     assert run_ours("endpoint", "health", environment={"ETCDCTL_ENDPOINTS": endpoints}).code == 0
 
 
+@pytest.mark.real_time
 def test_a_quoted_endpoint_that_is_too_long_to_parse_is_refused():
     assert 'for "--endpoints" flag' in error_of(f"""get a '--endpoints="{"a" * 200_000}"'""")

@@ -40,6 +40,7 @@ def test_many_locks_need_few_threads_and_connections(kind):
         assert not any(lock.lost for lock in locks[:-1])
 
 
+@pytest.mark.real_time
 def test_the_keys_of_several_locks_are_checked_by_a_linearizable_read(etcd, monkeypatch):
     checks = []
 
@@ -70,6 +71,7 @@ def test_the_read_that_makes_conditions_linearizable_counts_the_keys_of_the_firs
     assert is_serializable(transaction(if_=[key("a").exists], else_=[get("a", serializable=True)]).request)
 
 
+@pytest.mark.real_time
 def test_a_transaction_without_operations_has_no_results(etcd):
     revision = etcd.client.put("a", "").revision
     for condition, holds in (key("a").exists, True), (prefix("a").missing, False):
@@ -79,6 +81,7 @@ def test_a_transaction_without_operations_has_no_results(etcd):
         assert (nested.succeeded, nested.results) == (holds, ())
 
 
+@pytest.mark.real_time
 def test_a_blocked_log_handler_delays_no_report_of_a_loss(etcd, monkeypatch):
     is_blocked, may_go_on = threading.Event(), threading.Event()
 
@@ -97,6 +100,7 @@ def test_a_blocked_log_handler_delays_no_report_of_a_loss(etcd, monkeypatch):
             assert is_blocked.wait(PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("program", ["miniraft", "etcd"])
 def test_a_lease_that_the_user_may_not_renew_ends_alone(program, tmp_path):
     with (

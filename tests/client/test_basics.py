@@ -86,6 +86,7 @@ async def opened(handle):
             yield handle
 
 
+@pytest.mark.real_time
 def test_keys(run):
     async def scenario(client):
         first = await done(client.put("a", "1"))
@@ -110,6 +111,7 @@ def test_keys(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_transactions(run):
     async def scenario(client):
         buy = {
@@ -149,6 +151,7 @@ def test_a_transaction_explains_arguments_of_the_wrong_type():
             transaction(**mistake)
 
 
+@pytest.mark.real_time
 def test_a_watch(run):
     async def scenario(client):
         async with opened(client.watch(prefix("w/"), previous=True)) as watch:
@@ -178,6 +181,7 @@ def test_a_watch(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_loops_over_a_watch_end_when_it_is_closed(server):
     address, _ = server
 
@@ -201,6 +205,7 @@ def test_loops_over_a_watch_end_when_it_is_closed(server):
         assert texts == ["b"]
 
 
+@pytest.mark.real_time
 def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch):
     """`shutdown` then fails with ENOTCONN."""
     shut_down = socket.socket.shutdown
@@ -220,6 +225,7 @@ def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch
         assert isinstance(waiting.exception(WAIT_SECONDS), ClosedError)
 
 
+@pytest.mark.real_time
 def test_closing_a_client_ends_its_pending_calls(server):
     address, _ = server
     client = Client(address)
@@ -256,6 +262,7 @@ def test_closing_a_client_ends_its_pending_calls(server):
     asyncio.run(main())
 
 
+@pytest.mark.real_time
 def test_a_forked_child_opens_its_own_connections(server):
     """Like the workers of a web server that creates its client before forking."""
     program = """if True:
@@ -281,6 +288,7 @@ def test_a_forked_child_opens_its_own_connections(server):
     assert (result.stdout, result.stderr) == ("5\n", "")
 
 
+@pytest.mark.real_time
 def test_a_forked_child_does_not_close_its_parents_connections(server):
     """Uses a raw stream, because a watch would reconnect and hide the failure."""
     program = """if True:
@@ -315,6 +323,7 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
     assert (result.stdout, result.stderr) == ("1\n", "")
 
 
+@pytest.mark.real_time
 def test_cancelling_the_wait_for_an_event_loses_nothing(server):
     address, _ = server
 
@@ -329,6 +338,7 @@ def test_cancelling_the_wait_for_an_event_loses_nothing(server):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_leases(run):
     async def scenario(client):
         lease = await done(client.leases.grant(100))
@@ -355,6 +365,7 @@ def test_leases(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_locks_elections_and_mirrors(run):
     async def scenario(client):
         async with opened(client.lock("door")) as lock:
@@ -385,6 +396,7 @@ def test_locks_elections_and_mirrors(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_a_range_of_the_past_has_the_revision_of_its_pairs(run):
     async def scenario(client):
         first = (await done(client.put("past", "1"))).revision
@@ -395,6 +407,7 @@ def test_a_range_of_the_past_has_the_revision_of_its_pairs(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_releasing_a_lock_and_resigning(run):
     async def scenario(client):
         lock, successor = client.lock("door"), client.lock("door", timeout=0)
@@ -413,6 +426,7 @@ def test_releasing_a_lock_and_resigning(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_cluster_and_maintenance_calls(run, server):
     async def scenario(client):
         (member,) = await done(client.cluster.members())
@@ -435,6 +449,7 @@ def test_cluster_and_maintenance_calls(run, server):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_a_learner_that_has_not_started_can_be_updated_but_not_promoted(run):
     async def scenario(client):
         learner = await done(client.cluster.add([f"http://127.0.0.1:{free_port()}"], learner=True))
@@ -450,6 +465,7 @@ def test_a_learner_that_has_not_started_can_be_updated_but_not_promoted(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_disarming_an_alarm(run):
     async def scenario(client):
         await done(client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=7, alarm="NOSPACE")))
@@ -461,6 +477,7 @@ def test_disarming_an_alarm(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_each_kind_of_failure_has_its_class(run, server):
     async def scenario(client):
         revision = (await done(client.put("a", "1"))).revision
@@ -484,6 +501,7 @@ def test_each_kind_of_failure_has_its_class(run, server):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_users_and_permissions(run, server):
     address, _ = server
 
@@ -521,6 +539,7 @@ def test_users_and_permissions(run, server):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_revoking_permissions_and_roles(run):
     async def scenario(client):
         auth = client.auth
@@ -539,6 +558,7 @@ def test_revoking_permissions_and_roles(run):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_generic_streams(run, server):
     async def scenario(client):
         health = client.stream(rpcs.HEALTH_WATCH, pb.HealthCheckRequest())
@@ -552,6 +572,7 @@ def test_generic_streams(run, server):
     run(scenario)
 
 
+@pytest.mark.real_time
 def test_raw_watch_responses(run):
     async def scenario(client):
         revision = (await done(client.put("a", "1"))).revision

@@ -57,6 +57,7 @@ def clones(thing):
     return [copy.copy(thing), copy.deepcopy(thing), *(pickle.loads(pickle.dumps(thing, n)) for n in (2, 5))]
 
 
+@pytest.mark.real_time
 def test_every_result_can_be_pickled_and_copied(etcd):
     with Client(etcd.endpoint, timeout=PATIENCE_SECONDS) as client:
         client.put("p/a", "1")
@@ -199,6 +200,7 @@ def test_host_names_are_verified_with_green_sockets(library, secure):
 
 
 # The environment ----------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_both_clients_connect_as_the_variables_say(secure, set_variables):
     async def read():
         async with AsyncClient.from_env() as client:
@@ -261,6 +263,7 @@ def test_an_invalid_variable_is_named(name, value, set_variables):
         Client.from_env()
 
 
+@pytest.mark.real_time
 def test_endpoints_from_srv_records_must_prove_the_domain(secure, set_variables, monkeypatch):
     async def write():
         async with AsyncClient.from_env() as client:

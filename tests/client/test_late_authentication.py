@@ -10,6 +10,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
 def connect(request, tmp_path_factory):

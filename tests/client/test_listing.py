@@ -20,6 +20,8 @@ from tests.support.free_ports import free_port
 from tests.support.server_under_test import PROGRAMS, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module", params=PROGRAMS)
 def address(request, tmp_path_factory):

@@ -86,6 +86,7 @@ def test_nothing_is_logged_while_all_is_well(logged):
     assert logged() == []
 
 
+@pytest.mark.real_time
 def test_no_password_token_or_value_is_logged(etcd, logged):
     etcd.client.auth.add_user("root", "secret password")
     etcd.client.auth.grant_role("root", "root")
@@ -101,6 +102,7 @@ def test_no_password_token_or_value_is_logged(etcd, logged):
     assert token not in str(logged())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("set_up", "is_shown"),
     [

@@ -33,12 +33,14 @@ def test_every_request_of_the_api_is_in_the_table():
     }
 
 
+@pytest.mark.real_time
 def test_importing_the_client_loads_nothing_heavy():
     code = "import sys; from miniraft.client import Client, put; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert not {"grpc", "google.protobuf", "asyncio", "ssl", "dataclasses"} & set(loaded.split())
 
 
+@pytest.mark.real_time
 def test_a_client_needs_no_grpcio(etcd):
     code = f"import sys; from miniraft.client import Client; Client({etcd.endpoint!r}).put('a', '1');"
     loaded = subprocess.run(
@@ -62,6 +64,7 @@ def test_every_class_that_a_method_takes_or_returns_can_be_imported():
     assert named & defined - set(miniraft.client.__all__) == {"AnyClient", "Rpc"}  # Rpc is in `rpcs`
 
 
+@pytest.mark.real_time
 def test_without_wait_for_ready_unreachable_endpoints_fail_fast():
     ports = [free_port(), free_port()]
     with Client([f"127.0.0.1:{port}" for port in ports]) as client:
@@ -72,6 +75,7 @@ def test_without_wait_for_ready_unreachable_endpoints_fail_fast():
         assert time.monotonic() - began < 30
 
 
+@pytest.mark.real_time
 def test_a_connection_that_the_member_closed_is_not_used_again():
     """Neither a read nor a write fails because of it."""
     with Etcd() as etcd, Client(etcd.endpoint) as client:
@@ -83,6 +87,7 @@ def test_a_connection_that_the_member_closed_is_not_used_again():
         assert client.get("a").version == 2
 
 
+@pytest.mark.real_time
 def test_the_error_names_an_unreachable_member():
     port = free_port()
     with (
@@ -159,6 +164,7 @@ def test_where_a_prefix_ends(start, end):
     assert prefix(start).end == end
 
 
+@pytest.mark.real_time
 def test_an_abandoned_watch_stops_its_threads(etcd):
     with Client(etcd.endpoint) as client:
         client.put("a", "1")
@@ -175,6 +181,7 @@ def test_an_abandoned_watch_stops_its_threads(etcd):
         until(lambda: not new_threads(), new_threads)
 
 
+@pytest.mark.real_time
 def test_a_unix_socket_is_an_endpoint_too(tmp_path):
     """A failed connection attempt leaks no socket."""
     with Client(f"unix://{tmp_path}/none.sock", timeout=1) as client:

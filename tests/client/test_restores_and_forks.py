@@ -16,6 +16,9 @@ from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 BUMP = ("--bump-revision=1000000000", "--mark-compacted")
 
 

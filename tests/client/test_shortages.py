@@ -63,6 +63,7 @@ def client(relay):
 
 
 # Threads ------------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
 def test_a_mirror_reconnects_once_there_are_threads_again(etcd, relay, limit, kind):
     with kind(relay.address, timeout=PATIENCE_SECONDS) as client, client.mirror("a") as mirror:
@@ -75,6 +76,7 @@ def test_a_mirror_reconnects_once_there_are_threads_again(etcd, relay, limit, ki
         assert mirror["a"].text == "new"
 
 
+@pytest.mark.real_time
 def test_a_lease_is_renewed_without_further_threads(client, limit):
     limit.names = {"etcd member list"}
     with client.lease(60) as lease:
@@ -82,6 +84,7 @@ def test_a_lease_is_renewed_without_further_threads(client, limit):
         assert not lease.wait_lost(0.1)
 
 
+@pytest.mark.real_time
 def test_a_lock_is_kept_and_its_key_is_watched_later(etcd, client, limit):
     limit.names = {"etcd lock watch"}
     with client.election("E").campaign("me", ttl=TTL) as leadership:
@@ -92,6 +95,7 @@ def test_a_lock_is_kept_and_its_key_is_watched_later(etcd, client, limit):
         assert leadership.wait_lost(PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 def test_the_watcher_of_a_lock_asks_again_whether_there_is_only_one_member(client, limit, monkeypatch):
     monkeypatch.setattr(key_watcher, "PROBE_INTERVAL_SECONDS", 0.05)
     limit.names = {"etcd member list"}
@@ -101,6 +105,7 @@ def test_the_watcher_of_a_lock_asks_again_whether_there_is_only_one_member(clien
         until(lambda: lock._ticket._checker._watcher._sole_member_id)
 
 
+@pytest.mark.real_time
 def test_a_waiter_rejoins_the_queue_and_leaves_no_lease_behind(etcd, client, limit, monkeypatch):
     async def enqueue_once_the_workers_have_ended(*arguments):
         until(lambda: not (ticket._renewer._serving or ticket._checker._serving))
@@ -126,6 +131,7 @@ def test_a_waiter_rejoins_the_queue_and_leaves_no_lease_behind(etcd, client, lim
         assert etcd.client.leases.list() == (lock._ticket.id,)
 
 
+@pytest.mark.real_time
 def test_a_lease_cannot_be_opened_without_a_thread_but_the_next_one_can(client, limit):
     limit.names = {"etcd lease renewals", "etcd clean-up"}
     with pytest.raises(UnavailableError, match="this program cannot start a thread"), client.lease(TTL):
@@ -136,6 +142,7 @@ def test_a_lease_cannot_be_opened_without_a_thread_but_the_next_one_can(client, 
         assert not lease.lost
 
 
+@pytest.mark.real_time
 def test_the_mirror_of_a_forked_child_tries_again_at_the_next_lookup(etcd, client, limit):
     with client.mirror("a") as mirror:
         mirror._process_id = 0  # as after a fork
@@ -172,6 +179,7 @@ def test_an_interrupted_start_is_not_taken_for_a_limit(monkeypatch):
 IMPORT_ERRORS = [OSError(errno.EMFILE, "Too many open files"), ImportError("cannot open shared object file")]
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("error", IMPORT_ERRORS, ids=["source", "compiled"])
 @pytest.mark.parametrize("transport", [None, "grpcio"])
 @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
@@ -190,6 +198,7 @@ def test_a_diagnosis_that_cannot_be_imported_is_left_out(etcd, kind, transport, 
         client.within(PATIENCE_SECONDS, wait_for_ready=False).get("a")
 
 
+@pytest.mark.real_time
 def test_an_import_that_fails_while_connecting_is_retried(client, monkeypatch):
     """The modules for a proxy are imported when the direct route first fails."""
 

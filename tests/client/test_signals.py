@@ -11,6 +11,8 @@ from miniraft.cli.parallel import in_parallel
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 class Interrupted(BaseException):
     pass

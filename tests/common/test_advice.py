@@ -88,6 +88,7 @@ def test_a_removed_member_is_added_only_after_its_successor_is_removed(listed_id
     assert re.findall(r"member remove (\w+)", text) == removals
 
 
+@pytest.mark.real_time
 def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):
     config = load(["--force-new-cluster"], {}).config
     directory = DataDirectory(tmp_path)

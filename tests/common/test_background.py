@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import closing
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -17,6 +18,8 @@ from miniraft.common.background import (
     run_once,
     stop_after_callback_errors,
 )
+from miniraft.sim.programs.virtual_time import VirtualLoop
+from miniraft.sim.world import Scheduler
 from tests.support.waiting import eventually, run_with_timeout
 
 
@@ -38,7 +41,8 @@ def finish(start):
     async def scenario():
         await start()
 
-    run_with_timeout(scenario())
+    with closing(VirtualLoop(Scheduler())) as loop:
+        loop.run_until_complete(scenario())
 
 
 def test_work_starts_again_after_growing_pauses_until_it_returns(pauses, caplog):
@@ -72,6 +76,7 @@ def test_awaiting_something_that_was_cancelled_is_an_error_like_any_other(pauses
     assert work.call_count == 2
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("fails_to_clean_up", [False, True])
 @pytest.mark.parametrize("start", [keep_running, run_once])
 def test_cancelled_work_ends(start, fails_to_clean_up, caplog):
@@ -103,6 +108,7 @@ def test_work_that_must_not_start_again_stops_its_member(caplog):
     assert "Traceback" in caplog.text
 
 
+@pytest.mark.real_time
 def test_a_thread_starts_its_work_again(caplog):
     work, pauses = Mock(side_effect=[KeyError, KeyError, None]), []
     thread = restarting_thread("worker", work, pauses.append)
@@ -112,6 +118,7 @@ def test_a_thread_starts_its_work_again(caplog):
     assert 'the thread "worker" has failed unexpectedly' in caplog.text
 
 
+@pytest.mark.real_time
 def test_a_thread_that_keeps_failing_can_be_ended():
     work, leaving = Mock(side_effect=KeyError), threading.Event()
     thread = restarting_thread("worker", work, leaving.wait)
@@ -121,6 +128,7 @@ def test_a_thread_that_keeps_failing_can_be_ended():
     assert work.call_count == 1
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 def test_only_an_error_that_interrupts_one_of_our_callbacks_stops_the_member(run, caplog):
     def broken(*_):

@@ -85,6 +85,7 @@ def files_after(steps, directory, read_exit_code=0):
     return {str(path.relative_to(directory)) for path in directory.glob("*/*/*")}
 
 
+@pytest.mark.real_time
 @needs_linux("the image's mv is GNU's")
 @pytest.mark.parametrize(("read_exit_code", "place"), [(0, "old-data"), (1, "data")])
 def test_compose_moves_a_members_data_only_if_the_others_serve_a_read(tmp_path, read_exit_code, place):
@@ -92,6 +93,7 @@ def test_compose_moves_a_members_data_only_if_the_others_serve_a_read(tmp_path, 
     assert files_after(steps, tmp_path, read_exit_code) == {f"n1/{place}/wal", "n2/data/wal"}
 
 
+@pytest.mark.real_time
 @needs_linux("the image's mv is GNU's")
 def test_compose_keeps_a_copy_of_the_survivor_from_before_it_is_forced(tmp_path):
     files = files_after(force_cluster(under_compose(["n1"], "n2")), tmp_path)

@@ -31,6 +31,7 @@ def run(arguments, stdout):
     return done.returncode, done.stderr
 
 
+@pytest.mark.real_time
 @needs_linux("writes to /dev/full")
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):

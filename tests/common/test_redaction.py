@@ -103,6 +103,7 @@ def test_a_refused_flag_is_named_without_its_secret(tmp_path, word, named):
     assert PASSWORD not in said
 
 
+@pytest.mark.real_time
 def test_a_member_logs_its_command_line_and_unknown_variables_without_secrets(tmp_path):
     (tmp_path / "member").mkdir()
     (tmp_path / "member/format").touch()  # the member refuses this, and so exits by itself
@@ -128,6 +129,7 @@ def test_no_line_of_the_log_has_the_password_of_a_url():
     assert json.loads(JsonLines().format(record))["user"] == "ann@a"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("command", ["get a", "endpoint health", f"member add a --peer-urls={URL}"])
 @pytest.mark.parametrize("scheme", ["http://", ""])
 def test_the_errors_of_a_command_lack_the_password_of_a_url(command, scheme):
@@ -175,6 +177,7 @@ def test_no_source_of_a_flag_passes_on_a_password_without_scheme_and_port(tmp_pa
         assert PASSWORD not in said_by_load(words, environment)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     "command", ["get a", "endpoint health", "endpoint status -w json", "make-mirror {0}"]
 )

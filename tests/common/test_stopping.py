@@ -36,6 +36,7 @@ def python(program, *arguments, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, **options)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
 def test_a_stopped_save_removes_only_its_own_file(tmp_path, name):
     backups = tmp_path / "backups"
@@ -78,6 +79,7 @@ runpy.run_module(sys.argv.pop(1), None, "__main__")
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     "line",
     [
@@ -110,6 +112,7 @@ with cleaning_up_before_stopping():
 """
 
 
+@pytest.mark.real_time
 def test_nohup_is_respected_and_a_second_signal_does_not_interrupt_the_cleanup():
     done = python(_TWO_SIGNALS)
     assert (done.returncode, done.stdout) == (-signal.SIGTERM, "ignored\ncleaned up\n")
@@ -134,6 +137,7 @@ with cleaning_up_before_stopping(), cleaning_up_before_stopping():
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
 def test_a_signal_stops_the_command_even_where_python_discards_exceptions(name):
     done = python(_SIGNAL_IN_A_FINALIZER, name)
@@ -142,6 +146,7 @@ def test_a_signal_stops_the_command_even_where_python_discards_exceptions(name):
     assert "ValueError: another error" in done.stderr
 
 
+@pytest.mark.real_time
 def test_a_discarded_sigterm_that_acts_as_ctrl_c_stops_a_command_in_the_background():
     as_rescue = """
 import signal
@@ -153,6 +158,7 @@ signal.signal(signal.SIGTERM, signal.default_int_handler)
     assert done.stderr.endswith("KeyboardInterrupt\n")
 
 
+@pytest.mark.real_time
 def test_the_handlers_are_restored_and_any_thread_may_write():
     def handler_afterwards():
         with cleaning_up_before_stopping():
@@ -180,6 +186,7 @@ main()
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("name", "step"), [("SIGTERM", "unpacking"), ("SIGTERM", "copying"), ("SIGHUP", "copying")]
 )

@@ -96,10 +96,12 @@ def test_only_the_optional_members_make_a_change_of_the_size(requested, listed, 
     assert size.is_changing(endpoints, listed) == is_changing
 
 
+@pytest.mark.real_time
 def test_a_member_that_is_down_has_no_list():
     assert size.read_member_lists([f"http://127.0.0.1:{free_port()}"]) == [None]
 
 
+@pytest.mark.real_time
 def test_the_size_check_does_not_wait_for_a_member_that_was_only_added():
     with Etcd("--name=n1") as etcd:
         etcd.client.cluster.add(["unix://n4:2380"], learner=True)
@@ -152,6 +154,7 @@ def test_kubernetes_is_in_an_image_of_its_own_which_up_does_not_build():
     assert {service.get("build", ".") for service in services.values()} == {"."}
 
 
+@pytest.mark.real_time
 def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):
     limits = set()
 
@@ -164,6 +167,7 @@ def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):
     assert min(limits) >= 60
 
 
+@pytest.mark.real_time
 def test_a_member_needs_a_leader_only_until_it_is_first_healthy(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 

@@ -35,6 +35,7 @@ def test_the_log_may_live_elsewhere(tmp_path):
     directory.release()
 
 
+@pytest.mark.real_time
 def test_a_signal_while_a_thread_creates_the_keyspace_leaves_none(tmp_path, monkeypatch):
     """Opened after its removal, it would come back without tables, and the next start would fail."""
     directory = DataDirectory(tmp_path)

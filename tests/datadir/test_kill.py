@@ -72,6 +72,7 @@ def value(index):
     return (b"%d," % index) * (index % 100)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("seed", [1, 2])
 def test_everything_reported_durable_survives_kill(tmp_path, seed):
     random_ = random.Random(seed)

@@ -79,6 +79,7 @@ def persist(sequence, new=(), hard_state=None):
     return Persist(sequence, hard_state, new)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("new", "hard_state"),
     [(entries(1, 2), HardState(1, 1, 0)), ([], HardState(2, 3, 0)), ([], HardState(2, 0, 0))],
@@ -98,6 +99,7 @@ def test_persists_are_durable_when_reported(new, hard_state):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_queued_writes_share_one_append_and_one_sync():
     async def scenario():
         harness = Harness()
@@ -119,6 +121,7 @@ def test_queued_writes_share_one_append_and_one_sync():
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_snapshot_is_written_in_order_and_is_durable_before_the_purge():
     async def scenario():
         harness = Harness(keep_segments=1)
@@ -148,6 +151,7 @@ def test_a_snapshot_is_written_in_order_and_is_durable_before_the_purge():
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("job", ["persist", "snapshot"])
 def test_a_failure_is_reported_once_and_nothing_after_it_is_durable(job):
     async def scenario():
@@ -173,6 +177,7 @@ def test_a_failure_is_reported_once_and_nothing_after_it_is_durable(job):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_stop_writes_what_was_submitted_and_closes_the_log():
     async def scenario():
         harness = Harness()
@@ -186,6 +191,7 @@ def test_stop_writes_what_was_submitted_and_closes_the_log():
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_stop_ends_the_thread_of_an_unused_writer():
     async def scenario():
         before = set(threading.enumerate())
@@ -197,6 +203,7 @@ def test_stop_ends_the_thread_of_an_unused_writer():
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("failing_call", [0, 1], ids=["write", "sync"])
 def test_stop_reports_a_failure_even_if_the_thread_ends_at_once(monkeypatch, failing_call):
     async def without_yielding(function):
@@ -214,6 +221,7 @@ def test_stop_reports_a_failure_even_if_the_thread_ends_at_once(monkeypatch, fai
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 def test_stop_returns_if_the_last_sync_fails():
     async def scenario():
         harness = Harness()
@@ -226,6 +234,7 @@ def test_stop_returns_if_the_last_sync_fails():
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("sync_seconds", "first_bytes", "second_bytes", "is_on_loop"),
     [(0, 1, 1, True), (1, 1, 1, False), (0, 5000, 1, False), (0, 1, 1 << 20, False)],
@@ -250,6 +259,7 @@ def test_a_write_that_may_block_stays_off_the_event_loop_and_is_as_durable(
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 def test_writes_and_syncs_are_measured():
     async def scenario():
         seconds, metrics = [], StorageMetrics()
@@ -286,6 +296,7 @@ class RealDiskHarness(Harness):
         await self.writer.stop()
 
 
+@pytest.mark.real_time
 def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
     in_thread = []
     original = LogWriter._append_and_sync
@@ -315,6 +326,7 @@ def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_sync_that_fails_is_final(tmp_path, monkeypatch):
     def failing(descriptor):
         raise OSError(errno.EIO, "Input/output error")

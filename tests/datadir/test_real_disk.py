@@ -193,6 +193,7 @@ def test_a_directory_has_one_owner_at_a_time(tmp_path):
     DirectoryLock(tmp_path / "data").release()
 
 
+@pytest.mark.real_time
 def test_the_lock_is_released_when_its_process_dies(tmp_path):
     script = (
         "import sys, time; from pathlib import Path\n"

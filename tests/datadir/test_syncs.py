@@ -3,10 +3,13 @@
 import asyncio
 import threading
 
+import pytest
+
 from miniraft.datadir.syncs import Worker
 from tests.support.patience import PATIENCE_SECONDS
 
 
+@pytest.mark.real_time
 def test_the_worker_runs_jobs_in_order_and_reports_on_the_loop():
     async def scenario():
         worker = Worker(asyncio.get_running_loop())

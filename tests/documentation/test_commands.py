@@ -28,7 +28,7 @@ FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgra
 BY_HAND = "Three members with TLS"
 MIGRATION = "tests/documentation/before_migration/one_member.md"
 RESTORE_BY_HAND = "tests/documentation/exercises/restore_by_hand.md"
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = [pytest.mark.real_time, pytest.mark.timeout(1800)]
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 _WITH_LOOPBACK = """

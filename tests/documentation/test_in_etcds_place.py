@@ -136,6 +136,7 @@ def test_the_unit_continues_where_etcd_stopped(machines, tmp_path_factory):
         assert client.get("greeting").value == b"hello"
 
 
+@pytest.mark.real_time
 def test_the_pod_answers_its_probes_and_serves(machines):
     (container,) = yaml.safe_load((BEFORE / "etcd.yaml").read_text())["spec"]["containers"]
     program, *arguments = container["command"]

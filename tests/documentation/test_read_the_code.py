@@ -8,6 +8,8 @@ import sys
 import threading
 from pathlib import Path
 
+import pytest
+
 from tests.documentation.pages import blocks, matches
 from tests.support.etcdctl import run_ours
 from tests.support.servers import TestCluster
@@ -23,6 +25,7 @@ def run(program):
     return subprocess.run([sys.executable, "-Sc", program], capture_output=True, text=True, env=environment)
 
 
+@pytest.mark.real_time
 def test_the_example_prints_what_the_page_shows():
     (shown,) = (block.text for block in blocks(PAGE) if block.kind == "text")
     printed = run(EXAMPLE).stdout
@@ -30,6 +33,7 @@ def test_the_example_prints_what_the_page_shows():
     assert printed.count("applies entry 2: b'greeting=hello'") == 3
 
 
+@pytest.mark.real_time
 def test_one_more_leader_is_elected_when_the_leaders_are_taken_down():
     line = re.search(r"append the line `([^`]+)`", PAGE)[1]
     done = run(f"{EXAMPLE}{line}\n{line}")
@@ -37,6 +41,7 @@ def test_one_more_leader_is_elected_when_the_leaders_are_taken_down():
     assert done.stderr == "no leader: a majority must be up\n"
 
 
+@pytest.mark.real_time
 def test_an_election_and_a_put_call_the_functions_that_the_page_names(tmp_path):
     called = set()
 

@@ -4,10 +4,13 @@ import re
 import subprocess
 import sys
 
+import pytest
+
 from tests.documentation.clones import ENVIRONMENT, ROOT
 from tests.documentation.pages import blocks
 
 
+@pytest.mark.real_time
 def test_the_python_example(tmp_path):
     readme = (ROOT / "README.md").read_text()
     (example,) = (block.text for block in blocks(readme) if block.kind == "python")

@@ -16,6 +16,9 @@ from tests.support.real_etcd import real_binary
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.waiting import retry_until
 
+pytestmark = pytest.mark.real_time
+
+
 TOOLS = {
     "etcdctl 3.5": run_real,
     "etcdctl 3.4": lambda *words: run_real(*words, old=True, environment={"ETCDCTL_API": "3"}),

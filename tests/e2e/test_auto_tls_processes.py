@@ -12,6 +12,8 @@ from cryptography import x509
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
+pytestmark = pytest.mark.real_time
+
 
 class AutoTlsCluster(TlsCluster):
     """A TlsCluster whose members generate their own certificates."""

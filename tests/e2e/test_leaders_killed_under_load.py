@@ -5,6 +5,7 @@ import threading
 import time
 
 import grpc
+import pytest
 
 from miniraft.pb.rpc_pb2 import (
     LeaseGrantRequest,
@@ -74,6 +75,7 @@ def wait_for_writes(clients, count):
     )
 
 
+@pytest.mark.real_time
 def test_requests_to_followers_survive_the_death_of_the_leader(tmp_path):
     with Processes(tmp_path) as processes, contextlib.ExitStack() as load:
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]

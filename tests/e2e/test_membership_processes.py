@@ -21,6 +21,8 @@ from tests.support.member_processes import Processes, Writer, initial_cluster, w
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def processes(tmp_path):

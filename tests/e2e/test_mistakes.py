@@ -125,6 +125,7 @@ def start(certificates, tmp_path, monkeypatch):
     return check
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(("changes", "expected", "named"), IN_FLAGS.values(), ids=list(IN_FLAGS))
 def test_a_mistake_in_the_flags_is_named_and_no_value_is_dictated(start, changes, expected, named):
     outcome, message, fix = start(changes)
@@ -148,6 +149,7 @@ def test_a_member_with_data_restarts_with_flags_that_a_first_start_refuses(start
     assert start(IN_FLAGS[mistake][0]) is None
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("mistake", ["one name for all", "space in the own URL", "variable in a peer's URL"])
 def test_a_restore_refuses_what_a_first_start_refuses(start, mistake):
     flags = RIGHT | IN_FLAGS[mistake][0]

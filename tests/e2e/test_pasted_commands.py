@@ -27,6 +27,7 @@ def places_of(directory, name):
     return {str(file.parent.parent.relative_to(directory)) for file in directory.rglob(name)}
 
 
+@pytest.mark.real_time
 @pytest.mark.skipif(sys.platform != "linux", reason="the commands are for Linux")
 @pytest.mark.parametrize(
     ("heading", "kept"),
@@ -52,6 +53,7 @@ def test_a_directory_of_an_earlier_incident_is_never_taken_for_the_current_one(t
     assert kept in places_of(tmp_path, "current")
 
 
+@pytest.mark.real_time
 @pytest.mark.skipif(sys.platform != "linux", reason="the commands are for Linux")
 def test_giving_up_a_restore_brings_back_the_old_data_or_fails(tmp_path):
     (give_up,) = procedure("recovery.md", "If the restore fails")

@@ -12,6 +12,8 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):

@@ -10,6 +10,9 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
+pytestmark = pytest.mark.real_time
+
+
 SUITE = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
 
 

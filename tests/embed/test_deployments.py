@@ -159,6 +159,7 @@ def test_inside_a_server_the_python_of_its_environment_is_found():
     assert Path(member_command("")[0]).parent == Path(sys.prefix, "bin")
 
 
+@pytest.mark.real_time
 @pytest.mark.usefixtures("server")
 def test_a_frozen_program_is_refused_at_once_until_it_names_a_python(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "frozen", True, raising=False)
@@ -222,6 +223,7 @@ def test_a_lock_whose_descriptor_was_closed_is_taken_again_and_closes_no_other_f
     os.close(number)
 
 
+@pytest.mark.real_time
 def test_a_lock_never_takes_the_place_of_a_closed_standard_stream(tmp_path):
     source = (
         "import os, pathlib, sys; from miniraft.embed.locks import FileLock, is_free; os.close(0); "

@@ -57,6 +57,7 @@ def ask(worker):
     return worker.stdout.readline().strip()
 
 
+@pytest.mark.real_time
 def test_alone_it_keeps_its_data_for_both_kinds_of_client_and_logs(tmp_path, caplog):
     directory = tmp_path / ("a name, too long for a socket " * 3)
     caplog.set_level(logging.INFO, "miniraft.embed")

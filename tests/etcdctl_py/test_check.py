@@ -13,6 +13,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def has_test_keys(etcd):
     return bool(etcd.client.get_range(prefix("/etcdctl-check-"), limit=1))

@@ -14,6 +14,9 @@ from tests.support.server_under_test import running_server
 from tests.support.values import incompressible
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 _TOOK = re.compile(rb"\d+(\.\d+)?(ns|\xc2\xb5s|ms|s)")
 
 

@@ -3,11 +3,16 @@
 import json
 import re
 
+import pytest
+
 from miniraft.testing import Etcd, EtcdCluster
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.real_time
+
 
 COMMANDS = ("endpoint health", "endpoint status", "endpoint hashkv", "defrag")
 

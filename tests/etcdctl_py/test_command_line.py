@@ -169,12 +169,14 @@ def test_a_flag_and_its_variable_together_are_refused(server):
     assert "--endpoints" in ours.last_error
 
 
+@pytest.mark.real_time
 def test_an_unknown_variable_is_reported_and_ignored(server):
     ours = run_ours("get", "k", "--endpoints", server, environment={"ETCDCTL_ENDPOINT": "x"})
     assert ours.code == 0
     assert "ETCDCTL_ENDPOINT " in ours.error_text
 
 
+@pytest.mark.real_time
 def test_a_bad_value_in_a_variable_is_reported_and_ignored(server):
     ours = run_ours("get", "k", "--endpoints", server, environment={"ETCDCTL_HEX": "yes"})
     assert ours.code == 0
@@ -189,6 +191,7 @@ def test_version_two_of_the_api_is_explained():
     assert "--prefix --keys-only" in ours.error_text
 
 
+@pytest.mark.real_time
 def test_debug_shows_settings_but_no_secret(server):
     ours = run_ours("--endpoints", server, "get", "k", "--debug", "--user", "root:hunter2")
     assert "ETCDCTL_DIAL_TIMEOUT=2s" in ours.error_text
@@ -204,6 +207,7 @@ def test_completion_scripts(shell):
     assert b"__complete" in run_ours("completion", shell).out
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(("file", "name"), [("etcdctl", "etcdctl"), ("__main__.py", "etcdctl-py")])
 def test_a_completion_script_is_for_the_name_by_which_the_program_was_called(tmp_path, file, name):
     (tmp_path / file).write_text("from etcdctl_py.__main__ import main; main()")
@@ -240,6 +244,7 @@ def test_bash_accepts_its_script():
 # --- as a process ---
 
 
+@pytest.mark.real_time
 def test_a_broken_pipe_is_not_an_error(server):
     for index in range(3):
         run_ours("--endpoints", server, "put", f"pipe/{index}", stdin=b"x" * 200_000)
@@ -256,12 +261,14 @@ def test_a_broken_pipe_is_not_an_error(server):
     process.wait(PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 def test_bytes_pass_through_the_process(server):
     key = b"bytes/\xff\xfe"
     assert run_process("--endpoints", server, "put", key, stdin=b"\x00\xff\n").code == 0
     assert run_process("--endpoints", server, "get", key).out == key + b"\n\x00\xff\n\n"
 
 
+@pytest.mark.real_time
 def test_an_interrupt_kills_it_quietly(tmp_path):
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -284,6 +291,7 @@ def test_an_interrupt_kills_it_quietly(tmp_path):
         connection.close()
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("words", [["put", "imports", "1"], ["get", "imports"]], ids=" ".join)
 def test_a_command_imports_no_slow_modules(server, words):
     """Scripts call etcdctl-py in loops, and imports are most of its run time."""
@@ -330,6 +338,7 @@ def test_the_error_for_a_value_with_a_leading_dash_says_how_to_pass_it(value):
     assert "write -- before it" in run_ours("put", "a", value).error_text
 
 
+@pytest.mark.real_time
 def test_a_hint_names_an_option_by_the_variable_it_came_from():
     """A hint that named the flag would cause another error: a flag and its variable conflict."""
     closed = f"127.0.0.1:{free_port()}"
@@ -343,6 +352,7 @@ def test_a_hint_names_an_option_by_the_variable_it_came_from():
     assert "give its client URL with ETCDCTL_ENDPOINTS" in health.error_text
 
 
+@pytest.mark.real_time
 @needs_linux("writes to /dev/full")
 def test_a_full_disk_is_reported(server):
     with open("/dev/full", "wb") as full:  # noqa: PTH123 (a device)
@@ -356,6 +366,7 @@ def test_a_full_disk_is_reported(server):
     assert process.stderr == b"Error: No space left on device\n"
 
 
+@pytest.mark.real_time
 def test_closed_standard_streams_do_no_harm():
     script = f"{shlex.quote(sys.executable)} -m etcdctl_py version >&- 2>&- <&-"
     assert subprocess.run(["sh", "-c", script], cwd=REPOSITORY).returncode == 0

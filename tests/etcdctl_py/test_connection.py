@@ -172,6 +172,7 @@ def test_no_command_succeeds_without_endpoints(command, endpoints):
     assert "no available endpoints" in stderr
 
 
+@pytest.mark.real_time
 def test_nobody_listens():
     address = f"127.0.0.1:{free_port()}"
     stderr, took_seconds = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
@@ -181,6 +182,7 @@ def test_nobody_listens():
     assert took_seconds < PATIENCE_SECONDS / 2, "the command waited for its timeout"
 
 
+@pytest.mark.real_time
 def test_a_refusal_is_not_hidden_by_an_address_that_cannot_be_used(monkeypatch):
     """Like localhost's ::1 in a container without IPv6."""
     port = free_port()
@@ -193,6 +195,7 @@ def test_a_refusal_is_not_hidden_by_an_address_that_cannot_be_used(monkeypatch):
     )
 
 
+@pytest.mark.real_time
 def test_every_endpoint_is_explained():
     addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
     stderr, _ = failure("--endpoints", ",".join(addresses), "put", "k", "v")
@@ -200,6 +203,7 @@ def test_every_endpoint_is_explained():
     assert "none of the 3 endpoints could serve the request" in stderr
 
 
+@pytest.mark.real_time
 def test_a_name_that_does_not_exist():
     stderr, _ = failure("--endpoints", "no-such-host.invalid:2379", "get", "k")
     assert "no-such-host.invalid" in stderr
@@ -207,11 +211,13 @@ def test_a_name_that_does_not_exist():
     assert "only in its network, and only while it runs" in stderr
 
 
+@pytest.mark.real_time
 def test_the_status_of_a_stopped_container_takes_one_line():
     stderr = run_ours("--endpoints", "n1.invalid:2379", "endpoint", "status").error_text
     assert stderr == "Failed to get the status of endpoint n1.invalid:2379 (down, or unknown host)\n"
 
 
+@pytest.mark.real_time
 def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
     for address in (tls_server, mutual_tls_server):
         stderr, _ = failure("--endpoints", address, "get", "k")
@@ -219,6 +225,7 @@ def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
         assert f"https://{address}" in stderr
 
 
+@pytest.mark.real_time
 def test_https_to_a_port_that_speaks_http(server, ca):
     brief = ("--dial-timeout", "500ms")  # miniraft waits for the end of what looks like a request
     for flags in (("--cacert", ca.cert_file), ("--insecure-transport=false",)):
@@ -229,6 +236,7 @@ def test_https_to_a_port_that_speaks_http(server, ca):
     assert "expects http" in stderr
 
 
+@pytest.mark.real_time
 def test_https_to_a_port_that_waits_for_http(monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", PATIENCE_SECONDS)
     with waiting_for_http() as address:
@@ -238,6 +246,7 @@ def test_https_to_a_port_that_waits_for_http(monkeypatch):
         assert took_seconds < PATIENCE_SECONDS, "the command waited for a second handshake"
 
 
+@pytest.mark.real_time
 def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_path, ca):
     issued = ca.issue("server")
     with Processes(tmp_path) as processes:
@@ -251,6 +260,7 @@ def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_p
         assert find_cause(url, (ca.cert_file, None, None), timed_out=True) is HEALTHY
 
 
+@pytest.mark.real_time
 def test_an_unknown_ca(tls_server, tmp_path):
     untrusted = CertificateAuthority(tmp_path, "stranger")
     stderr, _ = failure("--endpoints", tls_server, "--cacert", untrusted.cert_file, "get", "k")
@@ -260,6 +270,7 @@ def test_an_unknown_ca(tls_server, tmp_path):
     assert "authority unknown to the system's CAs" in stderr
 
 
+@pytest.mark.real_time
 def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(
     mutual_tls_server, ca, tmp_path, monkeypatch
 ):
@@ -278,6 +289,7 @@ def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(
         assert "peer port" not in at_client_port
 
 
+@pytest.mark.real_time
 def test_a_certificate_for_another_name(program, tmp_path, ca):
     issued = ca.issue("elsewhere", ("10.0.0.1", "etcd.example"))
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
@@ -288,6 +300,7 @@ def test_a_certificate_for_another_name(program, tmp_path, ca):
         assert ours.out == b"OK\n"
 
 
+@pytest.mark.real_time
 def test_an_expired_certificate(program, tmp_path, ca):
     issued = ca.issue("expired", valid_days=1, started_days_ago=3)
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
@@ -295,12 +308,14 @@ def test_an_expired_certificate(program, tmp_path, ca):
         assert "has expired" in stderr
 
 
+@pytest.mark.real_time
 def test_a_missing_client_certificate(mutual_tls_server, ca):
     stderr, _ = failure("--endpoints", mutual_tls_server, "--cacert", ca.cert_file, "get", "k")
     assert "asks for a client certificate" in stderr
     assert "--cert and --key" in stderr
 
 
+@pytest.mark.real_time
 def test_a_rejected_client_certificate(mutual_tls_server, ca, tmp_path):
     untrusted = CertificateAuthority(tmp_path, "stranger").issue("stranger")
     stderr, _ = failure(
@@ -354,6 +369,7 @@ def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, ca):
         assert run_ours("get", "k", environment=variables).out == b"k\nv\n"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("kind", ["mismatched key", "not PEM", "swapped", "missing", "encrypted"])
 def test_certificate_files_that_cannot_work(tls_server, ca, tmp_path, kind):
     client, other = ca.issue("client"), ca.issue("other")
@@ -393,6 +409,7 @@ def test_certificate_files_that_cannot_work(tls_server, ca, tmp_path, kind):
     assert key in stderr
 
 
+@pytest.mark.real_time
 def test_a_cacert_file_without_certificates(tls_server, tmp_path):
     text = tmp_path / "text"
     text.write_text("no certificate")
@@ -400,6 +417,7 @@ def test_a_cacert_file_without_certificates(tls_server, tmp_path):
     assert "no certificate" in stderr
 
 
+@pytest.mark.real_time
 def test_a_server_that_accepts_and_never_responds(monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
     monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
@@ -410,6 +428,7 @@ def test_a_server_that_accepts_and_never_responds(monkeypatch):
         assert "TLS handshake" in stderr
 
 
+@pytest.mark.real_time
 def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(ca, monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
     with handshake_only(ca.issue("silent")) as address:
@@ -419,6 +438,7 @@ def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(ca, 
         assert "handshake" not in stderr
 
 
+@pytest.mark.real_time
 def test_a_host_that_drops_everything(monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis._PROBE_TIMEOUT_SECONDS", 0.2)
     with black_hole() as address:
@@ -426,6 +446,7 @@ def test_a_host_that_drops_everything(monkeypatch):
         assert "does not answer at all" in stderr
 
 
+@pytest.mark.real_time
 def test_the_advice_names_the_dial_timeout_if_the_member_is_healthy_afterwards(monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis.find_cause", lambda *_, **__: HEALTHY)
     with listening() as address:
@@ -434,6 +455,7 @@ def test_the_advice_names_the_dial_timeout_if_the_member_is_healthy_afterwards(m
     assert "--dial-timeout" in stderr
 
 
+@pytest.mark.real_time
 def test_a_black_hole_listed_first_does_not_hide_the_good_endpoint(server):
     run_ours("--endpoints", server, "put", "k", "v")
     with black_hole() as address:
@@ -444,12 +466,14 @@ def test_a_black_hole_listed_first_does_not_hide_the_good_endpoint(server):
         assert time.monotonic() - start < PATIENCE_SECONDS / 2, "the command waited for the black hole"
 
 
+@pytest.mark.real_time
 def test_a_closed_port_listed_first_does_not_hide_the_good_endpoint(server):
     for words, out in ((("put", "k", "v"), b"OK\n"), (("get", "k"), b"k\nv\n")):
         ours = run_ours("--endpoints", f"127.0.0.1:{free_port()},{server}", *words)
         assert (ours.out, ours.err, ours.code) == (out, b"", 0)
 
 
+@pytest.mark.real_time
 def test_closed_connections_are_not_blamed_on_a_missing_certificate():
     with answering(b"") as address:
         for scheme in ("http", "https"):
@@ -458,6 +482,7 @@ def test_closed_connections_are_not_blamed_on_a_missing_certificate():
             assert "it accepts connections and closes them" in stderr
 
 
+@pytest.mark.real_time
 def test_a_server_that_is_not_etcd():
     with answering(b"SSH-2.0-OpenSSH\r\n") as address:
         stderr, _ = failure("--endpoints", address, "get", "k")
@@ -488,6 +513,7 @@ def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("code", "text", "is_unknown"),
     [
@@ -505,12 +531,14 @@ def test_every_interrupted_write_may_still_be_applied(code, text, is_unknown):
     assert stderr.count("may still be applied") == int(is_unknown)
 
 
+@pytest.mark.real_time
 def test_a_command_without_a_timeout_ends_if_its_only_endpoint_is_a_learner():
     with failing_writes("UNAVAILABLE", "etcdserver: rpc not supported for learner") as address:
         stderr, _ = failure("--endpoints", address, "--command-timeout=200ms", "txn", stdin=b"\ndel k\n\n\n")
     assert "Add a voting member" in stderr
 
 
+@pytest.mark.real_time
 def test_an_unanswered_write_may_still_be_applied():
     """A read is simply retried, and gets no such warning."""
     released = threading.Event()
@@ -555,6 +583,7 @@ def test_the_peer_port_is_recognized(program, tmp_path):
         assert ours.code == 0 if program != MINIRAFT else "peer port" in ours.error_text
 
 
+@pytest.mark.real_time
 def test_a_member_without_a_leader_says_so(program, tmp_path):
     """Two members, one of them gone: the other answers but has no majority."""
     peers = {name: f"http://127.0.0.1:{free_port()}" for name in ("m1", "m2")}
@@ -606,6 +635,7 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
         assert "member list" not in stderr, "--cluster must list the members without a leader"
 
 
+@pytest.mark.real_time
 def test_endpoint_health_names_each_cause(server):
     closed = f"127.0.0.1:{free_port()}"
     ours = run_ours("--endpoints", f"{closed},{server}", "endpoint", "health")
@@ -628,6 +658,7 @@ def test_endpoint_status_shows_the_others(server):
         assert f"Failed to {attempt} endpoint {closed} (connection refused" in ours.error_text
 
 
+@pytest.mark.real_time
 def test_the_cluster_cannot_be_listed():
     stderr, _ = failure("--endpoints", f"127.0.0.1:{free_port()}", "endpoint", "health", "--cluster")
     assert "failed to fetch endpoints from etcd cluster member list" in stderr
@@ -646,6 +677,7 @@ def test_a_closed_ipv6_port():
     assert "connection refused" in stderr
 
 
+@pytest.mark.real_time
 def test_localhost_and_unix_sockets(program, tmp_path):
     with running_server(tmp_path, program=program, name="six") as address:
         port = address.split(":")[1]
@@ -654,6 +686,7 @@ def test_localhost_and_unix_sockets(program, tmp_path):
     assert "no socket" in stderr
 
 
+@pytest.mark.real_time
 def test_a_tls_member_that_hangs_is_sent_no_plain_request():
     with socket.create_server(("127.0.0.1", 0)) as hanging:
         url = f"https://127.0.0.1:{hanging.getsockname()[1]}"

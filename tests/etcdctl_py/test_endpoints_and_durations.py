@@ -97,6 +97,7 @@ def test_certificates_never_fall_back_to_a_port_without_tls(listeners, ca):
     assert "expects http" in ours.last_error
 
 
+@pytest.mark.real_time
 def test_an_invalid_endpoint_among_others_is_reported(server):
     ours = run_ours(f"--endpoints=ftp://x:1,{server}", "put", "k", "v")
     assert (ours.out, ours.code) == (b"OK\n", 0)
@@ -126,6 +127,7 @@ def test_what_is_no_endpoint(written):
         address(written, tls=False)
 
 
+@pytest.mark.real_time
 @needs_linux("uses an abstract socket")
 def test_an_abstract_socket():
     name = f"miniraft-test-{free_port()}"
@@ -179,6 +181,7 @@ def test_commands_without_a_timeout_take_any(server, command, value):
     assert ours.code == 0, ours.error_text
 
 
+@pytest.mark.real_time
 def test_a_watch_takes_any_timeout(tmp_path):
     with running_server(tmp_path, program=PROGRAMS["miniraft"]()) as server:
         assert run_ours("--endpoints", server, "put", "k", "v").code == 0

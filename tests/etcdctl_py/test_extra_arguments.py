@@ -11,6 +11,9 @@ from miniraft.testing import Etcd
 from miniraft.tools.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import run_ours
 
+pytestmark = pytest.mark.real_time
+
+
 KEYS = [b"-a", b"b", b"c d"]
 
 

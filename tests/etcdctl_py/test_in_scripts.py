@@ -15,6 +15,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 OURS = (sys.executable, "-m", "etcdctl_py")
 
 

@@ -7,6 +7,9 @@ import pytest
 from tests.support.etcdctl import run_ours
 from tests.support.terminal import Terminal
 
+pytestmark = pytest.mark.real_time
+
+
 FORMATS = ("simple", "json", "fields", "protobuf")
 ODD_VALUES = (
     b"plain",

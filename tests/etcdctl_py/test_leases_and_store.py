@@ -16,6 +16,9 @@ from etcdctl_py.commands import check
 from tests.support.etcdctl import assert_equal, post, run_ours, run_process, run_real
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 FORMATS = ("simple", "json", "fields", "protobuf")
 _IDS = itertools.count(0x7000_0000_0000_0001)
 

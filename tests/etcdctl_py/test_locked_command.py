@@ -15,6 +15,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 # A shell with a child that does the work. Both print their ids.
 WORK = "sh -c '{trap} echo $PPID $$ working; for n in $(seq 1200); do sleep 0.1; done'; echo after"
 REPORTING = 'trap "echo asked to end" TERM;'

@@ -8,6 +8,8 @@ import pytest
 from tests.support.etcdctl import run_ours
 from tests.support.terminal import Terminal
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def ctl(server):

@@ -11,6 +11,8 @@ from tests.support.etcdctl import run_ours, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def etcd():

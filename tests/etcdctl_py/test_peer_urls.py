@@ -37,6 +37,7 @@ MALFORMED = [
 ]
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("run", [run_ours, pytest.param(run_real, marks=pytest.mark.programs)])
 def test_only_valid_urls_reach_the_server(run, etcd):
     def is_sent(url):
@@ -47,6 +48,7 @@ def test_only_valid_urls_reach_the_server(run, etcd):
     assert list(filter(is_sent, VALID + MALFORMED)) == VALID
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("urls", [[], *([url] for url in MALFORMED)], ids=repr)
 def test_the_clients_refuse_before_they_connect(urls):
     closed = f"127.0.0.1:{free_port()}"
@@ -61,6 +63,7 @@ def test_the_clients_refuse_before_they_connect(urls):
         client.cluster.add(urls)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("action", ["add", "update"])
 def test_a_member_refuses_them_from_any_client(action, etcd):
     (member,) = etcd.client.cluster.members()
@@ -73,6 +76,7 @@ def test_a_member_refuses_them_from_any_client(action, etcd):
     assert etcd.client.cluster.members() == (member,)
 
 
+@pytest.mark.real_time
 def test_a_string_is_not_split_into_characters(etcd):
     urls = tuple(f"http://127.0.0.1:{free_port()}" for _ in range(2))
     learner = etcd.client.cluster.add(urls[0], learner=True)

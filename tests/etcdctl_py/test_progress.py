@@ -13,6 +13,8 @@ import pytest
 from tests.support.etcdctl import run_ours, run_process
 from tests.support.terminal import Terminal
 
+pytestmark = pytest.mark.real_time
+
 
 def test_saving_a_snapshot_shows_a_bar_on_a_terminal_only(server, tmp_path):
     run_ours("--endpoints", server, "put", "k", "v" * 100_000)

@@ -10,6 +10,9 @@ from miniraft.testing import Etcd
 from tests.support.etcdctl import run_ours
 from tests.support.terminal import Terminal
 
+pytestmark = pytest.mark.real_time
+
+
 CONTROL_D = b"\x04"
 
 

@@ -20,6 +20,8 @@ from tests.support.processes import launch
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def saved(address, path):
     """Saves a snapshot with puts, an overwrite and a deletion in it."""

@@ -10,6 +10,8 @@ from tests.support.etcdctl import run_ours
 from tests.support.requirements import needs_linux
 from tests.support.server_under_test import MINIRAFT, running_server
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):

@@ -157,6 +157,7 @@ def test_server_errors(servers):
     servers.compare("txn", "argument", stdin=b"\n\n\n")
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("line", "message"),
     [('val("k") ~ "v"', "unknown operator ~"), ('mod("k") == "1"', "unknown operator ==")],
@@ -203,6 +204,7 @@ def test_a_long_quoted_value_takes_little_memory(parse, form):
     assert peak_bytes < 10 * len(line)
 
 
+@pytest.mark.real_time
 def test_a_lease_can_be_compared(server):
     run_ours("--endpoints", server, "put", "unleased", "x")
     ours = run_ours("--endpoints", server, "txn", stdin=text('lease("unleased") = "0"', "", "", "", "", ""))
@@ -247,6 +249,7 @@ VALID_LINES = st.sampled_from(
 )
 
 
+@pytest.mark.real_time
 @settings(max_examples=300)
 @given(mutated(VALID_LINES, st.sampled_from(" \"'`\\()-=09") | st.text(max_size=3)))
 def test_no_line_crashes_the_parsers(line):

@@ -15,6 +15,8 @@ from tests.support.etcdctl import post, run_ours, run_process, run_real, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def history(address, prefix):
     """Writes a short history; returns its first revision."""

@@ -1,10 +1,12 @@
 """Runs `make test` where a new user might, on the base of the image. It is the stage `container`.
 
-That system has another OpenSSL than most hosts, so certificates are compared with the real etcd there too.
+That system has another Python and another OpenSSL than most hosts. So the tests in real time run there too,
+and certificates are compared with the real etcd.
 """
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tarfile
@@ -12,6 +14,7 @@ import tempfile
 from pathlib import Path
 
 from tests.gate import checkout, needs
+from tests.gate.stages import REAL_TIME_TESTS
 
 _AS_ROOT = """
 apt-get update -qq
@@ -19,7 +22,7 @@ apt-get install -y -qq --no-install-recommends make >/dev/null
 useradd --create-home user
 exec runuser --user user -- sh -ec "$0"
 """
-_AS_USER = """
+_AS_USER = f"""
 mkdir -p "$HOME/My Projects/miniraft"
 cd "$HOME/My Projects/miniraft"
 tar --extract
@@ -29,6 +32,7 @@ nowhere=http://127.0.0.1:9
 export http_proxy=$nowhere https_proxy=$nowhere HTTP_PROXY=$nowhere HTTPS_PROXY=$nowhere
 unset no_proxy NO_PROXY
 make test
+.venv/bin/pytest {shlex.join(REAL_TIME_TESTS)}
 MINIRAFT_REAL_ETCD=/etcd .venv/bin/pytest tests/certs/test_same_as_etcd.py
 """
 _PASSED_ON = (

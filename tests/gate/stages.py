@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from tests.gate import needs
 from tests.gate.needs import Need
-from tests.support.requirements import LONG
+from tests.support.requirements import LONG, REAL_TIME
 
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
 _WITH_BROWSER = (
@@ -30,6 +30,10 @@ _IN_PARALLEL = (
     "--dist=loadfile",
     "--no-loadscope-reorder",
 )
+
+
+# These are shorter than the slow tests, and their timeouts assume a machine that is less busy.
+REAL_TIME_TESTS = ("-m", REAL_TIME, "--numprocesses=4", "--dist=loadfile", "--no-loadscope-reorder")
 
 
 class Stage(NamedTuple):
@@ -66,9 +70,14 @@ def all_stages() -> list[Stage]:
             "the Helm chart",
             (*_WITH_CLUSTER, *long_tests, _CHART),
             (needs.cluster,),
-            beside=("quick", "javascript", "lowest", "simulation"),
+            beside=("quick", "real-time", "javascript", "lowest", "simulation"),
         ),
         Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*_MAKE, "test")),
+        Stage(
+            "real-time",
+            "the other tests that need only Python and are not slow: real processes, sockets and clocks",
+            (PYTEST, *REAL_TIME_TESTS),
+        ),
         Stage(
             "javascript",
             "JavaScript's formatting and types",
@@ -84,7 +93,7 @@ def all_stages() -> list[Stage]:
         ),
         Stage(
             "container",
-            "`make test` as an ordinary user with a proxy, on the image's base",
+            "`quick` and `real-time` as an ordinary user with a proxy, on the image's base",
             (sys.executable, "-m", "tests.gate.in_container"),
             (needs.docker, needs.git_checkout, needs.etcd),
         ),

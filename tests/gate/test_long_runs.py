@@ -6,6 +6,9 @@ import pytest
 
 from tests.gate import long_runs, needs
 
+pytestmark = pytest.mark.real_time
+
+
 PASSES = long_runs.Tester("passes", ("-c pass",))
 
 

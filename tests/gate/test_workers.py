@@ -8,11 +8,18 @@ from tests.gate.workers import worker_count
 
 
 @pytest.mark.parametrize(
-    ("machine_mib", "limit", "count"),
-    [(16384, "max", 4), (16384, 2 << 30, 2), (1900, "max", 2), (512, "max", 1)],
+    ("cpus", "machine_mib", "limit", "count"),
+    [
+        (8, 16384, "max", 4),
+        (2, 16384, "max", 2),
+        (8, 16384, 2 << 30, 2),
+        (8, 1900, "max", 2),
+        (8, 512, "max", 1),
+    ],
 )
-def test_the_smaller_of_the_two_counts(tmp_path, monkeypatch, machine_mib, limit, count):
+def test_the_smallest_limit_counts(tmp_path, monkeypatch, cpus, machine_mib, limit, count):
     (tmp_path / "limit").write_text(f"{limit}\n")
     with monkeypatch.context() as patches:
         patches.setattr(os, "sysconf", {"SC_PHYS_PAGES": machine_mib * 256, "SC_PAGE_SIZE": 4096}.get)
+        patches.setattr(os, "cpu_count", lambda: cpus)
         assert worker_count([tmp_path / "missing", tmp_path / "limit"]) == count

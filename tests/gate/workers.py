@@ -1,10 +1,10 @@
-"""Prints how many workers `make test` starts: four, unless there is too little memory."""
+"""Prints how many workers `make test` starts: one for each CPU, up to four, if the memory suffices."""
 
 import os
 from contextlib import suppress
 from pathlib import Path
 
-_MAX_WORKERS = 4  # even on fewer CPUs, because many tests wait for other processes
+_MAX_WORKERS = 4  # each has to collect all tests
 _WORKER_BYTES = 800 << 20  # with the members that it starts, and its share of the type checker
 _CONTAINER_LIMITS = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
 
@@ -14,7 +14,7 @@ def worker_count(limit_files=_CONTAINER_LIMITS) -> int:
     for file in limit_files:
         with suppress(OSError, ValueError):  # without a limit, the file says "max"
             memory_bytes = min(memory_bytes, int(Path(file).read_text()))
-    return max(1, min(_MAX_WORKERS, memory_bytes // _WORKER_BYTES))
+    return max(1, min(_MAX_WORKERS, os.cpu_count() or 1, memory_bytes // _WORKER_BYTES))
 
 
 if __name__ == "__main__":

@@ -16,6 +16,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 LARGE = b"0123456789abcdef" * 64 * 1024  # 1 MiB
 
 

@@ -92,6 +92,7 @@ def channel(server):
         yield channel
 
 
+@pytest.mark.real_time
 def test_calls_from_grpcio(channel):
     call = channel.unary_unary("/t.T/unary")
     for size in SIZES:
@@ -102,6 +103,7 @@ def test_calls_from_grpcio(channel):
     assert [len(message) for message in streamed] == SIZES
 
 
+@pytest.mark.real_time
 def test_errors_in_grpcio(channel):
     def error_of(method, message=b"", **more):
         with pytest.raises(grpc.RpcError) as caught:
@@ -257,6 +259,7 @@ class GrpcioHandlers(grpc.GenericRpcHandler):
         }.get(details.method)
 
 
+@pytest.mark.real_time
 def test_calls_to_a_grpcio_server():
     async def scenario():
         server = grpc.aio.server(options=PLENTY)

@@ -12,6 +12,9 @@ from tests.late_writes.relay import LATE, LOST, WriteRelay
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 
+pytestmark = pytest.mark.real_time
+
+
 # The program, the number of its writes, and those at which it reports an error: if lost, and if late.
 TABLE = {
     "mirror": (7, {1}, {1}),

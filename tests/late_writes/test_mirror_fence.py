@@ -3,12 +3,15 @@
 from contextlib import nullcontext
 from unittest.mock import Mock
 
+import pytest
+
 from etcdctl_py.mirror_destination import Destination
 from miniraft.client import OutcomeUnknownError, rpcs
 from miniraft.client import messages as pb
 from miniraft.errors import Code
 
 
+@pytest.mark.real_time
 def test_a_fence_stops_the_late_attempt_and_keeps_its_keys_value_and_lease(etcd):
     client, held_back = etcd.client, []
 

@@ -5,9 +5,12 @@ import os
 import stat
 from pathlib import Path
 
+import pytest
+
 from miniraft.local import control
 
 
+@pytest.mark.real_time
 def test_only_the_owner_may_connect_whatever_the_umask_and_the_directory_allow(tmp_path):
     async def answer(request, _report):
         return request

@@ -12,6 +12,9 @@ from miniraft.local.state import ClusterError, ProcessState
 from tests.support.processes import fork_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 SLEEPS = "echo ready; exec sleep 600"
 
 

@@ -14,6 +14,7 @@ from tests.support.patience import PATIENCE_SECONDS
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.real_time
 def test_generated_modules_are_not_stale():
     command = [sys.executable, str(ROOT / "proto" / "generate.py"), "--check"]
     result = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
@@ -46,6 +47,7 @@ print(api_implementation.Type(), Theirs.FromString(ours.SerializeToString()).key
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("implementation", ["upb", "python"])
 @pytest.mark.parametrize("imports", [OURS + OTHER_CLIENT, OTHER_CLIENT + OURS], ids=["before", "after"])
 def test_messages_share_a_process_with_those_of_another_client(implementation, imports):

@@ -52,12 +52,14 @@ def test_each_earlier_release_has_the_version_that_the_list_gives():
         assert tomllib.loads(shown.stdout.decode())["project"]["version"] == version, commit
 
 
+@pytest.mark.real_time
 def test_the_programs_name_the_release():
     lines = subprocess.run([*MINIRAFT, "--version"], capture_output=True, text=True).stdout.splitlines()
     assert lines[:2] == [f"etcd Version: {SERVER_VERSION}", f"Git SHA: none (miniraft {RELEASE})"]
     assert f"VERSION:\n\tminiraft {RELEASE}\n" in run_ours("--help").out.decode()
 
 
+@pytest.mark.real_time
 def test_a_member_names_the_release_in_its_log_and_its_metrics(tmp_path):
     with (
         running_server(tmp_path, program=MINIRAFT, own_flags=()) as address,

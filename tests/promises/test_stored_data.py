@@ -35,6 +35,7 @@ def test_each_earlier_format_has_test_data_and_steps_that_lead_to_todays():
             _, found = STEPS[found]
 
 
+@pytest.mark.real_time
 @each_format
 @each_directory
 def test_a_member_serves_all_that_the_release_did_and_goes_on(number, name, tmp_path):
@@ -91,6 +92,7 @@ def test_etcdutl_defragments_a_directory(number, name, tmp_path):
         assert data_of(etcd.url) == expected(number, name)["data"]
 
 
+@pytest.mark.real_time
 def test_a_restored_directory_of_format_7_is_bumped_at_its_first_start(tmp_path):
     restored = expected("6", "snapshot")["data"]
     with serving(unpack(BUMPED, tmp_path) / "marked") as etcd:
@@ -101,6 +103,7 @@ def test_a_restored_directory_of_format_7_is_bumped_at_its_first_start(tmp_path)
     assert all(served[part] == restored[part] for part in ("leases", "users", "roles"))
 
 
+@pytest.mark.real_time
 def test_a_bump_in_a_log_of_format_7_is_replayed_by_a_member_and_by_rescue(tmp_path):
     root, answers = unpack(BUMPED, tmp_path) / "bumped", expected(BUMPED, "bumped")
     code, report = rescued(root, "--output", tmp_path / "rescued.db")

@@ -105,6 +105,7 @@ def test_a_kill_does_not_change_whether_a_member_was_verified(is_verified, tmp_p
         assert sorted(path.name for path in (root / "member").iterdir()) == ["format", "identity", "snap"]
 
 
+@pytest.mark.real_time
 def test_a_directory_without_a_log_or_data_is_upgraded(tmp_path):
     """A first start that failed left such a directory."""
     (tmp_path / "member" / "snap").mkdir(parents=True)

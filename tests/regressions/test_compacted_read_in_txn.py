@@ -76,6 +76,7 @@ def test_failed_transaction_leaves_the_keyspace_unchanged_18667(name, is_awaited
         assert (keyspace.revision, keyspace.hash_kv(0), store.pending_operations()) == before
 
 
+@pytest.mark.real_time
 def test_all_members_refuse_the_transaction_and_keep_running_18667(tmp_path):
     with Processes(tmp_path) as processes:
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]

@@ -7,6 +7,8 @@ entries. Index and data must be committed in one transaction.
 import contextlib
 import shutil
 
+import pytest
+
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position
 from miniraft.storage.keyspace.keyspace import Keyspace
@@ -14,6 +16,7 @@ from tests.support.member_processes import Processes, Writer, initial_cluster
 from tests.support.waiting import retry_until
 
 
+@pytest.mark.real_time
 def test_members_killed_under_load_hold_the_same_data_afterwards_13766(tmp_path):
     with Processes(tmp_path) as processes:
         members = [processes.new(f"m{number}") for number in (1, 2, 3)]

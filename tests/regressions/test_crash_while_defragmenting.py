@@ -56,6 +56,7 @@ runpy.run_module("miniraft", run_name="__main__", alter_sys=True)
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("step", ["half a copy", "copied", "in place of the old file"])
 def test_a_crash_while_defragmenting_loses_nothing_14685(tmp_path, step):
     with Processes(tmp_path) as processes:

@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 import threading
 
+import pytest
+
 from miniraft.datadir.disk import RealAppendFile
 from miniraft.server.server import start_server
 from tests.member.harness import MemoryCluster
@@ -13,6 +15,7 @@ from tests.support.servers import get, put, single_config
 from tests.support.waiting import retry_until
 
 
+@pytest.mark.real_time
 def test_acknowledged_writes_of_a_single_member_survive_a_crash_14370(tmp_path):
     with Processes(tmp_path) as processes:
         member = processes.new("m1")
@@ -51,6 +54,7 @@ def test_a_single_member_replies_only_to_durable_writes_14370():
     assert [node.answers.result(number).revision for number in range(5)] == [2, 3, 4, 5, 6]
 
 
+@pytest.mark.real_time
 def test_a_running_member_replies_only_after_the_log_sync_14370(tmp_path, monkeypatch):
     asyncio.run(_put_during_a_hanging_sync(tmp_path, monkeypatch))
 

@@ -2,6 +2,8 @@
 
 import threading
 
+import pytest
+
 from miniraft.pb import rpc_pb2 as rpc
 from tests.support.client_api import served
 from tests.support.memory_service import MemoryService
@@ -10,6 +12,7 @@ from tests.support.watch_client import WatchClient
 STREAMS, WATCHES_ON_EACH, PUTS = 4, 25, 200
 
 
+@pytest.mark.real_time
 def test_watches_created_fast_miss_nothing_20655():
     """Each watch receives every event after the revision in its created response, exactly once."""
     with served(MemoryService()) as api:

@@ -3,6 +3,8 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from miniraft.member.member import Member
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
@@ -12,6 +14,9 @@ from miniraft.server.start.readiness import is_ready
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.servers import TestCluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.real_time
+
 
 BAD_TOKEN = Failure(16, "etcdserver: invalid auth token")
 DENIED = Failure(7, "etcdserver: permission denied")

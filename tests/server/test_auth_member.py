@@ -23,6 +23,9 @@ from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 FAST_BCRYPT = ("--bcrypt-cost", "4")
 NO_USER = Failure(3, "etcdserver: user name is empty")
 DENIED = Failure(7, "etcdserver: permission denied")

@@ -19,6 +19,9 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.servers import TestCluster, get, put
 from tests.support.waiting import eventually, run_with_timeout, until
 
+pytestmark = pytest.mark.real_time
+
+
 RESTARTED = {
     "--auto-defragment",
     "the check for corruption",

@@ -10,6 +10,8 @@ from miniraft.server.bridge import Background, run
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 def test_closing_cancels_background_work_but_waits_for_work_that_must_finish():
     async def scenario():

@@ -20,6 +20,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, linearizable_get, put
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 async def wait_until_replicated(cluster, key, value):
     """Waits until every running member has the value."""

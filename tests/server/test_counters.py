@@ -2,8 +2,12 @@
 
 import time
 
+import pytest
+
 from tests.support.servers import TestCluster, put, single_config, start_server
 from tests.support.waiting import eventually, run_with_timeout
+
+pytestmark = pytest.mark.real_time
 
 
 def test_the_leader_counts_late_heartbeats(tmp_path):

@@ -15,6 +15,8 @@ from miniraft.server.start.run import Rejoin, ReplaceKeyspace, SetAside, StartEr
 from miniraft.storage.store import StoreDamaged
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 class Run:
     """Stands in for a `RunningServer`. Once it serves, it stops for `cause`, or else gets a signal."""

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from miniraft.member.member import Member
 from miniraft.server.server import start_server
 from tests.support.free_ports import free_port
@@ -9,6 +11,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import single_config
 
 
+@pytest.mark.real_time
 def test_a_token_from_before_the_first_tick_outlives_it(tmp_path, monkeypatch):
     urls, tick = (f"http://127.0.0.1:{free_port()}",), Member.tick
     config = single_config(

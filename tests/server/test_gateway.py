@@ -131,6 +131,7 @@ def test_a_stopped_member_is_skipped_until_it_returns(tmp_path):
             retry_until(is_called_again, "the endpoint is reactivated")
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
@@ -154,6 +155,7 @@ def test_invalid_flags_are_reported(flags, words):
     assert words in done.stderr
 
 
+@pytest.mark.real_time
 def test_data_and_closes_are_forwarded_in_both_directions(tmp_path):
     content = os.urandom(4 << 20)
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -184,6 +186,7 @@ def _received(connection, size):
     return bytes(found)
 
 
+@pytest.mark.real_time
 def test_a_client_is_disconnected_if_no_endpoint_is_reachable(tmp_path):
     with gateway(tmp_path, f"--endpoints=127.0.0.1:{free_port()}") as proxy:
         host, port = proxy.address.split(":")
@@ -193,6 +196,7 @@ def test_a_client_is_disconnected_if_no_endpoint_is_reachable(tmp_path):
         assert "deactivated endpoint" in proxy.messages()
 
 
+@pytest.mark.real_time
 def test_buffering_is_bounded_and_lossless_while_the_endpoint_connects(monkeypatch):
     """TCP flow control blocks a client that keeps sending."""
     flood = os.urandom(1 << 20) * 64
@@ -279,6 +283,7 @@ def test_endpoints_are_parsed_with_or_without_a_scheme():
 
 
 # Endpoints in the DNS ---------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path, monkeypatch):
     ca = CertificateAuthority(tmp_path / "ca")
     right, wrong = ca.issue("right", ("etcd.test",)), ca.issue("wrong", ("localhost",))
@@ -321,6 +326,7 @@ async def tls_server(issued):
         server.close()
 
 
+@pytest.mark.real_time
 def test_nothing_is_looked_up_without_a_domain(monkeypatch):
     monkeypatch.setattr("miniraft.server.gateway.look_up", lambda *_: pytest.fail("the DNS was asked"))
     assert asyncio.run(discover(Discovery())) == []

@@ -23,6 +23,7 @@ print(resident_pages() / before)
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_freed_memory_in_the_middle_of_the_heap_is_returned():
     assert float(subprocess.check_output([sys.executable, "-c", BURST])) < 0.5
@@ -99,9 +100,11 @@ def run_recorded(program, directory):
     subprocess.run(command, cwd=Path(__file__).parents[2], check=True, timeout=2 * PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 def test_in_its_own_process_a_member_collects_garbage_and_keeps_trimming_outside_the_event_loop(tmp_path):
     run_recorded(OWN_PROCESS, tmp_path)
 
 
+@pytest.mark.real_time
 def test_in_a_users_process_a_member_changes_nothing_that_is_process_wide(tmp_path):
     run_recorded(USERS_PROCESS, tmp_path)

@@ -11,6 +11,8 @@ from miniraft.pb.rpc_pb2 import PutRequest
 from tests.support.servers import TestCluster, as_asyncio, get
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 async def put_on_lease(server, key, lease):
     request = PutRequest(key=key.encode(), value=b"v", lease=lease).SerializeToString()

@@ -34,6 +34,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, put
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 PEER = 7
 NO_TICKS = {"heartbeat_interval_ms": 1_000_000, "election_timeout_ms": 10_000_000}
 

@@ -13,6 +13,8 @@ from tests.support.servers import TestCluster, get, put, single_config
 from tests.support.sync_order import sync_order
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.mark.parametrize("restart", [{}, {"force_new_cluster": True}])
 def test_an_acknowledged_write_is_in_the_synced_log(tmp_path, restart):

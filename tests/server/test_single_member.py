@@ -23,6 +23,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import as_asyncio, get, linearizable_get, put, single_config
 from tests.support.waiting import eventually, until
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_put_is_readable_and_survives_a_restart(tmp_path):
     async def scenario():

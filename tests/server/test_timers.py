@@ -82,6 +82,7 @@ def test_no_tick_comes_after_the_stop():
     assert ticks == []
 
 
+@pytest.mark.real_time
 def test_on_a_real_loop():
     async def scenario():
         ticks = []

@@ -13,6 +13,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, linearizable_get, put, single_config
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 class Watch:
     """A watch stream to one member, in this event loop."""

@@ -98,6 +98,7 @@ def wait_for_loss_of_lease(client, timeout):
         lease.wait_lost(timeout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wait",
     [

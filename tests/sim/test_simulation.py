@@ -167,6 +167,7 @@ def test_the_runs_covered_every_kind_of_event(seen):
     assert [event for event in expected if not seen[event]] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_requests_that_take_many_steps(monkeypatch, seed):
     """A run has too few keys for steps of the real length."""
@@ -341,6 +342,7 @@ def test_a_member_without_values_has_none_damaged():
     assert not any(server.persistence.store.holds_damage for server in simulation.world.servers)
 
 
+@pytest.mark.real_time
 def test_same_seed_gives_the_same_run_in_another_process():
     """Another process has other hash seeds and addresses: nothing may depend on them."""
     command = [sys.executable, "-m", "miniraft.sim", "--seed", "3", "--trace"]

@@ -1,4 +1,4 @@
-"""Three members as processes with mutual TLS, started as "Kubernetes the hard way" starts etcd."""
+"""Members as processes with mutual TLS, started as "Kubernetes the hard way" starts etcd."""
 
 import contextlib
 import json
@@ -26,10 +26,12 @@ PROGRAMS = {
 class TlsCluster:
     """Members as processes; the flags mix `--flag value` and `--flag=value` as the unit file does."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, names=NAMES, member_flags=()):
         self.directory = directory
-        self.client_ports = {name: free_port() for name in NAMES}
-        self.peer_ports = {name: free_port() for name in NAMES}
+        self.names = names
+        self.member_flags = member_flags
+        self.client_ports = {name: free_port() for name in self.names}
+        self.peer_ports = {name: free_port() for name in self.names}
         ca = CertificateAuthority(directory / "pki")
         self.ca = ca.cert_file
         self.server = ca.issue("kubernetes")
@@ -39,7 +41,7 @@ class TlsCluster:
     def __enter__(self):
         try:
             self.start()
-            for name in NAMES:
+            for name in self.names:
                 self.wait_serving(name)
         except BaseException:
             self.close()
@@ -72,10 +74,11 @@ class TlsCluster:
             *("--initial-cluster", cluster),
             *("--initial-cluster-state", "new"),
             f"--data-dir={self.directory / name}",
+            *self.member_flags,
         ]
 
     def start(self, *names):
-        for name in names or NAMES:
+        for name in names or self.names:
             self.processes[name] = launch(self.command(name), self.directory / f"{name}.log")
 
     def kill(self, *names):
@@ -94,7 +97,7 @@ class TlsCluster:
             process.wait()
 
     def flags(self, *names):
-        endpoints = ",".join(f"https://127.0.0.1:{self.client_ports[name]}" for name in names or NAMES)
+        endpoints = ",".join(f"https://127.0.0.1:{self.client_ports[name]}" for name in names or self.names)
         return [
             f"--endpoints={endpoints}",
             f"--cacert={self.ca}",
@@ -115,7 +118,7 @@ class TlsCluster:
             env=environment,
         )
         if check:
-            logs = "\n".join(self.log(name)[-800:] for name in NAMES)
+            logs = "\n".join(self.log(name)[-800:] for name in self.names)
             assert result.returncode == 0, f"{words}: {result.stdout}{result.stderr}\n{logs}"
         return result.stdout if check else result
 
@@ -125,9 +128,9 @@ class TlsCluster:
         assert outcome.code == 0, f"{words}: {outcome.error_text}"
         return outcome.out.decode()
 
-    def leader(self, names=NAMES):
+    def leader(self, names=()):
         """Returns the leader's name according to `endpoint status`, or None."""
-        for name in names:
+        for name in names or self.names:
             outcome = run_ours(*self.flags(name), "endpoint", "status", "-w", "json")
             if outcome.code == 0:
                 status = json.loads(outcome.out)[0]["Status"]
@@ -143,5 +146,7 @@ class TlsCluster:
         """Waits until a member has logged a text."""
         until(lambda: text in self.log(name), lambda: f"{text!r} is not in {self.log(name)[-2000:]}")
 
-    def wait_leader(self, names=NAMES):
-        return until(lambda: self.leader(names), lambda: "\n".join(self.log(name)[-2000:] for name in NAMES))
+    def wait_leader(self, names=()):
+        return until(
+            lambda: self.leader(names), lambda: "\n".join(self.log(name)[-2000:] for name in self.names)
+        )

@@ -39,6 +39,7 @@ def synced(monkeypatch):
     return found
 
 
+@pytest.mark.real_time
 def test_a_saved_snapshot_and_its_export(tmp_path, tmp_path_factory):
     saved, exported = tmp_path / "a.db", tmp_path / "b.db"
     with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address, sync_order(tmp_path):
@@ -81,6 +82,7 @@ def test_the_settings_of_an_embedded_member(tmp_path, monkeypatch):
         assert directory.undo_trial()
 
 
+@pytest.mark.real_time
 def test_the_choice_between_the_clusters_of_a_compose_volume(tmp_path, synced):
     volume, shared = tmp_path / "n1", tmp_path / "shared"
     for directory in (volume / "data", volume / "five/member/wal", shared):
@@ -119,6 +121,7 @@ def _restricted_volume(monkeypatch):
     monkeypatch.setattr(io, "open", open_once)
 
 
+@pytest.mark.real_time
 @pytest.mark.usefixtures("_restricted_volume")
 def test_private_files_on_a_restricted_volume(tmp_path, tmp_path_factory):
     with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address:

@@ -51,6 +51,7 @@ run("miniraft.tools.migrate.etcdutl", "snapshot", "restore", "backup.db", "--dat
 """
 
 
+@pytest.mark.real_time
 def test_on_macos_everything_is_synced_through_the_drives_cache(tmp_path):
     done = run_on_macos(tmp_path, "-c", LIFE_OF_A_CLUSTER, SYNCS=str(tmp_path / "syncs"))
     assert done.returncode == 0, done.stderr

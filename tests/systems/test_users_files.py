@@ -10,6 +10,9 @@ import pytest
 from miniraft.common.child_python import python_command
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.real_time
+
+
 ROOT = Path(__file__).parents[2]
 NAMES = {*sys.stdlib_module_names, "click", "google", "lmdb", "uvloop", "yaml"}
 

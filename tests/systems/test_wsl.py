@@ -14,6 +14,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_program_takes_requests_in_a_directory_that_holds_no_socket(tmp_path, monkeypatch):
     def bind(self, address, bind=socket.socket.bind):

@@ -12,6 +12,8 @@ from miniraft.client import ClosedError
 from miniraft.testing import Etcd, ServerError
 from tests.support.etcdctl import run_ours, run_real
 
+pytestmark = pytest.mark.real_time
+
 
 def put(etcd, key, value):
     ours = run_ours("--endpoints", etcd.endpoint, "put", key, value)

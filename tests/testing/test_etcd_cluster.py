@@ -15,6 +15,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def put(cluster, names, key, value, *flags):
     endpoints = ",".join(cluster.endpoint(name) for name in names)

@@ -4,7 +4,12 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.support.patience import PATIENCE_SECONDS
+
+pytestmark = pytest.mark.real_time
+
 
 # pytest does this by itself for an installed wheel, but not for every editable installation.
 PLUGIN = """

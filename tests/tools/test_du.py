@@ -61,6 +61,7 @@ def counted_in_snapshot(client, file):
     }
 
 
+@pytest.mark.real_time
 def test_it_agrees_with_the_snapshot_before_and_after_a_compaction(client, tmp_path):
     random = Random(1)
 
@@ -85,6 +86,7 @@ def test_it_agrees_with_the_snapshot_before_and_after_a_compaction(client, tmp_p
         client.compact(revision, physical=True)
 
 
+@pytest.mark.real_time
 def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_commands_free_its_space(client):
     client.put("/blobs/large", incompressible(100_000))
     client.put("/gone/old", "value")
@@ -112,6 +114,7 @@ def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_comman
     assert "To make it smaller" not in du(client)
 
 
+@pytest.mark.real_time
 def test_short_lived_keys_are_found_by_a_sample_and_the_printed_commands_end_the_alarm(client, monkeypatch):
     monkeypatch.setattr("miniraft.tools.du.reading.MAX_REPLAYED_FILE_BYTES", 500_000)
     client.put("/settings/a", incompressible(100_000))
@@ -133,6 +136,7 @@ def test_short_lived_keys_are_found_by_a_sample_and_the_printed_commands_end_the
     client.put("writes", "work again")
 
 
+@pytest.mark.real_time
 def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(client):
     for _ in range(4):
         client.put("/blobs/zeros", bytes(500_000))
@@ -146,6 +150,7 @@ def test_live_data_and_history_keep_their_shares_of_a_file_that_is_compressed(cl
     assert is_explained == (parts["live"] < 500_000)  # only miniraft compresses
 
 
+@pytest.mark.real_time
 def test_a_user_sees_the_prefix_that_it_may_read_and_keys_stay_text(client):
     client.put("/team/\x1b[2J/a", "value")
     for words in (
@@ -198,6 +203,7 @@ def test_its_memory_is_bounded_and_the_total_and_the_culprit_stay(monkeypatch):
     assert found.most_rewritten()[0] == (100, 100, b"hot")
 
 
+@pytest.mark.real_time
 def test_many_changes_in_few_revisions_are_replayed_only_on_request(client, monkeypatch):
     monkeypatch.setattr("miniraft.tools.du.reading.MAX_REPLAYED_CHANGES", 10)
     client.transaction(then=[put(f"/many/{number}", "") for number in range(11)])

@@ -28,6 +28,8 @@ from tests.support.stored_objects import secret, stored
 from tests.support.undo_page import reader_of_the_page
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def start(directory, *flags, program="miniraft", tls=None):
     return running_server(directory, *FAST_ELECTION, *flags, program=PROGRAMS[program](), tls=tls)

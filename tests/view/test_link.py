@@ -43,6 +43,7 @@ def get(url):
             return error.status, error.read().decode()
 
 
+@pytest.mark.real_time
 def test_only_the_link_opens_the_page_and_its_stream(tmp_path):
     with viewing(tmp_path, "--listen=0") as viewer:
         link = link_of(viewer)
@@ -58,6 +59,7 @@ def test_only_the_link_opens_the_page_and_its_stream(tmp_path):
                 hello_of(address + query)
 
 
+@pytest.mark.real_time
 def test_a_view_keeps_its_link_in_the_file_that_a_second_view_shows(tmp_path, monkeypatch):
     file = tmp_path / "link"
     monkeypatch.setitem(ENVIRONMENT, "MINIRAFT_LINK_FILE", str(file))

@@ -201,6 +201,7 @@ def test_endpoints_of_two_clusters_are_reported_first_even_if_the_names_are_equa
             viewer.wait_for("^event .* belong to one cluster again")
 
 
+@pytest.mark.real_time
 def test_compose_behind_a_published_port(tmp_path):
     words = (f"--endpoints=127.0.0.1:{free_port()}", "--compose-file=my five.yml", "--listen=0.0.0.0:0")
     with viewing(tmp_path, *words) as viewer:
@@ -214,6 +215,7 @@ def test_compose_behind_a_published_port(tmp_path):
             visit(url, host="evil.example:8080")
 
 
+@pytest.mark.real_time
 def test_bad_input_says_what_to_do():
     port = free_port()
     nowhere = f"--endpoints=127.0.0.1:{free_port()}"

@@ -388,6 +388,7 @@ def test_a_client_that_reads_a_trickle_is_cut_off():
     assert (trickling.status(), client.status()) == (Code.UNAVAILABLE, Code.OK)
 
 
+@pytest.mark.real_time
 def test_a_real_client_is_told_why_its_stream_was_cut_off(api, monkeypatch):
     monkeypatch.setattr(memory_module, "STALL_MS", 0)
     api.application.context.memory = ResponseMemory(api.service.host, 1)

@@ -14,6 +14,9 @@ from tests.support.http_client import encoded
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 SIMILAR_NAMES = (b"job2", b"job.", b"job0", b"job", b"jo", b"job22")  # "." and "0" are the neighbours of "/"
 
 

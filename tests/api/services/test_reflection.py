@@ -9,6 +9,9 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 from miniraft.pb.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.real_time
+
+
 SERVICES = [
     "etcdserverpb.Auth",
     "etcdserverpb.Cluster",

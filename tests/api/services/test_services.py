@@ -22,6 +22,8 @@ from tests.support.memory_service import CLUSTER_ID, MEMBER_ID
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 # KV -------------------------------------------------------------------------------------------
 def test_put_and_range(api):

@@ -17,6 +17,9 @@ from tests.support.memory_service import MEMBER_ID, MemoryService
 from tests.support.waiting import until
 from tests.support.watch_client import WatchClient
 
+pytestmark = pytest.mark.real_time
+
+
 WATCH = "/etcdserverpb.Watch/Watch"
 
 

@@ -13,6 +13,9 @@ from tests.support.http2_client import request
 from tests.support.http_client import encoded
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 
+pytestmark = pytest.mark.real_time
+
+
 KEY, VALUE = encoded(b"key"), encoded(b"value")
 
 

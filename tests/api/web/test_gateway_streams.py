@@ -15,6 +15,9 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 KEY, VALUE = encoded(b"key"), encoded(b"value")
 
 

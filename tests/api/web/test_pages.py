@@ -8,6 +8,9 @@ from miniraft.server.process import process_variables
 from tests.support.client_api import served
 from tests.support.memory_service import MEMBER_ID, MemoryService
 
+pytestmark = pytest.mark.real_time
+
+
 NOT_FOUND = (404, "404 page not found\n")
 
 

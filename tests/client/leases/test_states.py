@@ -292,6 +292,7 @@ def test_a_paused_program_finds_its_lock_lost_permanently(monkeypatch):
             assert not etcd.client.transaction(if_=[lock.held])
 
 
+@pytest.mark.slow
 def test_two_programs_never_both_believe_that_they_hold_a_lock():
     """While members crash, connections break, and programs are paused and cancelled."""
     turns = []

@@ -16,6 +16,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 MEGABYTE = 1024 * 1024
 
 

@@ -19,6 +19,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 RECONNECTS_WITHOUT_DESCRIPTORS = """
 import contextlib, resource, sys, time
 from miniraft.client import Client, UnavailableError

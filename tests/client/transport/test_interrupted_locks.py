@@ -4,10 +4,15 @@ import contextlib
 import itertools
 import threading
 
+import pytest
+
 from miniraft.client import Client
 from miniraft.client.transport import certificates
 from miniraft.client.transport.certificates import TlsFiles
 from tests.support.patience import PATIENCE_SECONDS
+
+pytestmark = pytest.mark.real_time
+
 
 ENDPOINT = "https://127.0.0.1:2379"
 

@@ -19,6 +19,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 from tests.support.waiting import eventually, run_with_timeout, until
 
+pytestmark = pytest.mark.real_time
+
+
 GET = pb.RangeRequest(key=b"a").SerializeToString()
 GET_LARGE = pb.RangeRequest(key=b"large").SerializeToString()
 START_WATCH = pb.WatchRequest(create_request={"key": b"a"}).SerializeToString()

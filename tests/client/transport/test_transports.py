@@ -74,6 +74,7 @@ def secure(tmp_path_factory):
 
 
 # Calls and streams --------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_large_messages_and_streams(connect, plain):
     value = os.urandom(1024 * 1024)
     with connect(plain) as client, client.watch(prefix("big/")) as watch:
@@ -87,12 +88,14 @@ def test_large_messages_and_streams(connect, plain):
             assert chunks.next() is None
 
 
+@pytest.mark.real_time
 def test_a_write_that_was_not_sent_goes_to_the_next_member(connect, plain):
     with connect([f"127.0.0.1:{free_port()}", plain]) as client:
         client._connection.endpoints._index = 0
         assert client.put("a", "1").revision
 
 
+@pytest.mark.real_time
 def test_a_write_to_a_member_that_never_greets_counts_as_not_sent(connect):
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
@@ -102,6 +105,7 @@ def test_a_write_to_a_member_that_never_greets_counts_as_not_sent(connect):
         client.put("a", "1")
 
 
+@pytest.mark.real_time
 def test_a_refused_connection_is_named(connect):
     with (
         connect(f"127.0.0.1:{free_port()}") as client,
@@ -110,6 +114,7 @@ def test_a_refused_connection_is_named(connect):
         client.within(PATIENCE_SECONDS, wait_for_ready=False).put("a", "1")
 
 
+@pytest.mark.real_time
 def test_a_write_whose_response_is_lost_is_not_repeated(connect, plain):
     with (
         Relay(plain) as relay,
@@ -127,6 +132,7 @@ def test_a_write_whose_response_is_lost_is_not_repeated(connect, plain):
         assert client.get("once").version == 1
 
 
+@pytest.mark.real_time
 def test_a_write_in_progress_is_not_repeated_by_a_forked_child(plain, monkeypatch):
     def become_child(*_):
         monkeypatch.setattr(sockets, "os", Mock(getpid=lambda: 0))
@@ -137,6 +143,7 @@ def test_a_write_in_progress_is_not_repeated_by_a_forked_child(plain, monkeypatc
             client.put("a", "1")
 
 
+@pytest.mark.real_time
 def test_a_connection_that_is_interrupted_while_it_reads_is_replaced(plain, monkeypatch):
     with Relay(plain) as relay, Client(relay.address, timeout=PATIENCE_SECONDS) as client:
         chunks = client.maintenance.snapshot(serializable=True)
@@ -149,6 +156,7 @@ def test_a_connection_that_is_interrupted_while_it_reads_is_replaced(plain, monk
         assert hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
 
 
+@pytest.mark.real_time
 def test_a_signal_handler_may_close_the_client_while_its_thread_uses_a_connection(plain, monkeypatch):
     with Client(plain, timeout=PATIENCE_SECONDS) as client, client.watch("quiet") as watch:
         monkeypatch.setattr(watch._stream._link, "write", client.close)
@@ -156,6 +164,7 @@ def test_a_signal_handler_may_close_the_client_while_its_thread_uses_a_connectio
             watch.next(PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 def test_a_watch_that_is_only_polled_resumes_after_failed_attempts(connect, plain):
     def poll():
         try:
@@ -173,6 +182,7 @@ def test_a_watch_that_is_only_polled_resumes_after_failed_attempts(connect, plai
         assert until(poll).text == "1"
 
 
+@pytest.mark.real_time
 def test_closing_ends_calls_streams_and_connections(connect, plain):
     with Relay(plain) as relay, Client(plain) as other, ThreadPoolExecutor() as pool:
         with connect(relay.address) as client:
@@ -188,6 +198,7 @@ def test_closing_ends_calls_streams_and_connections(connect, plain):
         until(lambda: not relay.connections)
 
 
+@pytest.mark.real_time
 def test_a_name_lookup_outlasts_neither_the_timeout_nor_the_client(connect_own, plain, monkeypatch):
     resolver, answering = Resolver(monkeypatch), threading.Event()
     resolver.hosts["member.test"] = ["127.0.0.1"]
@@ -209,6 +220,7 @@ def test_a_name_lookup_outlasts_neither_the_timeout_nor_the_client(connect_own, 
         answering.set()
 
 
+@pytest.mark.real_time
 def test_closing_ends_an_unlimited_wait_for_a_connection(monkeypatch):
     resolver, answering = Resolver(monkeypatch), threading.Event()
     resolver.before_answer = answering.wait
@@ -224,6 +236,7 @@ def test_closing_ends_an_unlimited_wait_for_a_connection(monkeypatch):
             answering.set()
 
 
+@pytest.mark.real_time
 def test_an_async_client_that_nobody_closes_leaves_no_connection(plain):
     async def main(relay):
         await AsyncClient(relay.address).get("a")
@@ -234,6 +247,7 @@ def test_an_async_client_that_nobody_closes_leaves_no_connection(plain):
         asyncio.run(main(relay))
 
 
+@pytest.mark.real_time
 def test_grpcio_closes_a_replaced_connection_after_its_stream_has_failed(plain, request):
     async def main(relay):
         async with AsyncClient(relay.address, transport="grpcio") as client:
@@ -250,6 +264,7 @@ def test_grpcio_closes_a_replaced_connection_after_its_stream_has_failed(plain, 
         asyncio.run(main(relay))
 
 
+@pytest.mark.real_time
 def test_an_async_client_works_in_several_event_loops(plain):
     client = AsyncClient(plain, timeout=PATIENCE_SECONDS)
     with asyncio.Runner() as first, asyncio.Runner() as second:
@@ -259,6 +274,7 @@ def test_an_async_client_works_in_several_event_loops(plain):
         first.run(client.close())
 
 
+@pytest.mark.real_time
 def test_a_forked_child_shares_neither_sockets_nor_threads_with_its_parent(plain):
     program = """if True:
         import asyncio, os, socket, sys, threading
@@ -300,6 +316,7 @@ def test_a_forked_child_shares_neither_sockets_nor_threads_with_its_parent(plain
     assert done.stdout == "child child 2\n", done.stderr
 
 
+@pytest.mark.real_time
 def test_grpcio_in_a_forked_child_raises_instead_of_hanging(plain):
     program = """if True:
         import os, sys
@@ -329,6 +346,7 @@ def only_through_a_proxy():
     return f"[::ffff:127.0.0.1]:{free_port()}"
 
 
+@pytest.mark.real_time
 def test_a_member_behind_a_proxy(connect, plain, only_through_a_proxy, monkeypatch):
     with Relay(plain, ESTABLISHED) as proxy:
         monkeypatch.setenv("https_proxy", f"http://ann:s%40cret@{proxy.address}")
@@ -340,6 +358,7 @@ def test_a_member_behind_a_proxy(connect, plain, only_through_a_proxy, monkeypat
         assert "Basic YW5uOnNAY3JldA==\r\n" in head
 
 
+@pytest.mark.real_time
 def test_tls_through_a_proxy_which_resolves_the_name(connect_own, secure, monkeypatch):
     address, files = secure
     Resolver(monkeypatch)
@@ -354,6 +373,7 @@ def test_tls_through_a_proxy_which_resolves_the_name(connect_own, secure, monkey
             client.get("a")
 
 
+@pytest.mark.real_time
 def test_a_proxy_is_not_used_for_a_member_that_can_be_reached_directly(connect_own, plain, monkeypatch):
     Resolver(monkeypatch).hosts["member.test"] = ["127.0.0.1"]
     with Relay(plain, ESTABLISHED) as proxy:
@@ -363,6 +383,7 @@ def test_a_proxy_is_not_used_for_a_member_that_can_be_reached_directly(connect_o
     assert not proxy.requests
 
 
+@pytest.mark.real_time
 def test_a_proxy_is_never_used_for_loopback(connect, plain, monkeypatch):
     with Relay(plain, ESTABLISHED) as proxy:
         monkeypatch.setenv("http_proxy", f"http://{proxy.address}")
@@ -371,6 +392,7 @@ def test_a_proxy_is_never_used_for_loopback(connect, plain, monkeypatch):
     assert not proxy.requests
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("scheme", "answer", "cause"),
     [
@@ -451,6 +473,7 @@ def test_which_members_are_exempt_from_the_proxy(monkeypatch):
 
 
 # Certificates -------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     "form",
     [Path, os.fsencode, lambda name: Path(name).read_bytes(), lambda name: Path(name).read_text()],
@@ -462,6 +485,7 @@ def test_the_forms_of_certificates(connect, secure, form):
         assert client.put("a", "1").revision
 
 
+@pytest.mark.real_time
 def test_errors_never_show_a_key(connect, secure, tmp_path):
     address, files = secure
     eve = CertificateAuthority(tmp_path, "another ca").issue("eve")
@@ -479,6 +503,7 @@ def test_errors_never_show_a_key(connect, secure, tmp_path):
         client.get("a")
 
 
+@pytest.mark.real_time
 def test_an_ssl_context(connect_own, secure):
     address, files = secure
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -500,6 +525,7 @@ def test_an_ssl_context(connect_own, secure):
         assert client.put("a", "1").revision
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
 def test_arguments_that_do_not_fit_are_explained(kind):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -17,6 +17,8 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def api():

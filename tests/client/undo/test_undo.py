@@ -26,6 +26,9 @@ from miniraft.errors import Code
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 
+pytestmark = pytest.mark.real_time
+
+
 ALL = ["miniraft", *(pytest.param(name, marks=pytest.mark.programs) for name in ("etcd", "etcd-3.4"))]
 _numbers = itertools.count()
 

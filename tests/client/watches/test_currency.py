@@ -145,6 +145,7 @@ async def test_a_watch_whose_key_may_no_longer_be_read_ends_and_spoils_no_other(
         assert mirror.trouble == ""
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("program", ["miniraft", "etcd"])
 def test_the_answer_to_a_probe_has_the_members_revision(program, tmp_path):
     """Also when it is refused for its permissions."""

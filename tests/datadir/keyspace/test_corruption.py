@@ -95,6 +95,7 @@ def test_no_copy_or_hash_passes_corruption_on(tmp_path, corrupt, bucket):
             assert not store.has_active_readers(), name
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("other_pages", "is_limited"),
     [(0, False), (20, False), (20, True)],

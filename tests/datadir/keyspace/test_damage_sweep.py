@@ -17,6 +17,7 @@ from miniraft.storage.store import Bucket
 from tests.support.pages import PAGE_BYTES
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("seed", "records", "keys", "bits_per_page"),
     [

@@ -160,6 +160,7 @@ def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeyp
     store.close()
 
 
+@pytest.mark.real_time
 @needs_linux("limits the address space")
 def test_a_limited_address_space_gets_a_smaller_map(tmp_path):
     script = (
@@ -203,6 +204,7 @@ def test_a_file_size_limit_in_a_commit_is_an_error_and_nothing_committed_is_lost
     store.close()
 
 
+@pytest.mark.real_time
 def test_a_large_batch_moves_to_the_thread_when_the_time_budget_is_spent(tmp_path):
     """The thread makes the remaining puts, as part of the same commit."""
     store = LmdbStore(tmp_path / "db", unsafe_no_fsync=True)
@@ -248,6 +250,7 @@ def test_the_loop_is_blocked_only_for_the_time_budget(tmp_path, monkeypatch):
     store.close()
 
 
+@pytest.mark.real_time
 def test_reads_are_stable_while_commits_reuse_pages(tmp_path):
     """Repeatedly reads commit N while N+1 is written, and compares with a model."""
     random_ = random.Random(1)
@@ -276,6 +279,7 @@ def test_reads_are_stable_while_commits_reuse_pages(tmp_path):
     assert verify_store(tmp_path / "db") == []
 
 
+@pytest.mark.real_time
 def test_closing_waits_for_a_running_commit_and_abandons_one_not_written(tmp_path):
     store = filled(tmp_path / "db", count=10)
     store.put(Bucket.META, b"a", b"1")

@@ -170,6 +170,7 @@ def test_a_file_that_an_earlier_release_has_thinned_out_recovers(store, tmp_path
         assert [*reopened.scan(Bucket.KEY)] == pairs
 
 
+@pytest.mark.real_time
 def test_another_process_defragments_and_reports_damage(store, tmp_path, monkeypatch):
     monkeypatch.setattr(lmdb_store, "_REWRITTEN_APART_BYTES", 0)
     keyspace = aged(store, (10, 12_000))

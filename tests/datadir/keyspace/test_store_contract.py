@@ -98,6 +98,7 @@ def test_appended_keys_may_sort_before_existing_ones(store):
     assert list(store.scan(Bucket.KEY)) == [(b"a", b"2"), (b"b", b"3"), (b"c", b"1")]
 
 
+@pytest.mark.real_time
 def test_a_write_is_seen_at_once_and_survives_a_crash_only_when_committed(kind, store):
     store.put(Bucket.KEY, b"a", b"1")
     commit_all(store)
@@ -110,6 +111,7 @@ def test_a_write_is_seen_at_once_and_survives_a_crash_only_when_committed(kind, 
     after.close()
 
 
+@pytest.mark.real_time
 def test_a_commit_contains_the_state_at_its_start(kind, store):
     store.put(Bucket.KEY, b"a", b"old")
     store.put(Bucket.KEY, b"b", b"old")
@@ -128,6 +130,7 @@ def test_a_commit_contains_the_state_at_its_start(kind, store):
     after.close()
 
 
+@pytest.mark.real_time
 def test_commits_do_not_overlap_and_are_never_empty(store):
     assert store.begin_commit() is None
     store.put(Bucket.KEY, b"a", b"1")
@@ -143,6 +146,7 @@ def test_commits_do_not_overlap_and_are_never_empty(store):
     assert store.pending_bytes() == 0
 
 
+@pytest.mark.real_time
 def test_a_commit_is_finished_once_and_only_after_it_was_written(store):
     store.put(Bucket.KEY, b"a", b"1")
     commit = store.begin_commit()
@@ -156,6 +160,7 @@ def test_a_commit_is_finished_once_and_only_after_it_was_written(store):
         commit.finish()
 
 
+@pytest.mark.real_time
 def test_a_scan_merges_pending_committing_and_committed_changes(store):
     for key in (b"a", b"b", b"c", b"d"):
         store.put(Bucket.LEASE, key, b"disk")
@@ -189,6 +194,7 @@ def test_a_scan_merges_pending_committing_and_committed_changes(store):
     assert list(store.scan(Bucket.LEASE)) == expected
 
 
+@pytest.mark.real_time
 def test_keys_that_cannot_be_stored_are_refused_and_never_found(store):
     too_long = b"u" * (MAX_KEY_BYTES + 1)
     store.put(Bucket.AUTH_USERS, too_long[:-1], b"longest")
@@ -204,6 +210,7 @@ def test_keys_that_cannot_be_stored_are_refused_and_never_found(store):
         commit_all(store)
 
 
+@pytest.mark.real_time
 def test_a_copy_has_the_last_commit_and_no_more(kind, store):
     for number in range(2000):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), b"v" * 100)
@@ -219,6 +226,7 @@ def test_a_copy_has_the_last_commit_and_no_more(kind, store):
     copied.close()
 
 
+@pytest.mark.real_time
 def test_size_grows_with_puts_and_size_in_use_shrinks_with_deletes(store):
     empty = store.size_bytes(), store.size_in_use_bytes()
     for number in range(3000):
@@ -257,6 +265,7 @@ def test_a_closed_store_refuses_use(store):
         commit.write()
 
 
+@pytest.mark.real_time
 def test_a_failed_commit_stops_the_memory_store_and_loses_nothing_committed():
     disk_is_full = threading.Event()
 
@@ -414,8 +423,8 @@ def machine_for(kind_type, examples):
     return case
 
 
-TestMemoryStoreMachine = machine_for(MemoryKind, 60)
-TestLmdbStoreMachine = machine_for(LmdbKind, 60)
+TestMemoryStoreMachine = pytest.mark.real_time(machine_for(MemoryKind, 60))
+TestLmdbStoreMachine = pytest.mark.real_time(machine_for(LmdbKind, 60))
 
 
 def test_pending_bytes_counts_appended_values_and_deleted_keys(store):
@@ -426,6 +435,7 @@ def test_pending_bytes_counts_appended_values_and_deleted_keys(store):
     assert store.pending_bytes() > appended_bytes
 
 
+@pytest.mark.real_time
 def test_a_scan_of_committed_keys_includes_its_start_but_not_its_end(store):
     keys = [b"a", b"b", b"c", b"d"]
     store.append(Bucket.KEY, keys, keys)
@@ -434,6 +444,7 @@ def test_a_scan_of_committed_keys_includes_its_start_but_not_its_end(store):
         assert [key for key, _ in store.scan(Bucket.KEY, b"a", end)] == keys[:count]
 
 
+@pytest.mark.real_time
 def test_reading_many_keys_sees_pending_changes(store):
     store.append(Bucket.KEY, [b"a", b"b"], [b"old", b"old"])
     commit_all(store)
@@ -441,6 +452,7 @@ def test_reading_many_keys_sees_pending_changes(store):
     assert store.get_many(Bucket.KEY, [b"a", b"b"], 1000) == [b"old", b"new"]
 
 
+@pytest.mark.real_time
 def test_runs_have_an_uncommitted_change_instead_of_the_committed_value(store):
     store.put(Bucket.KEY, b"a", b"old")
     commit_all(store)

@@ -177,6 +177,7 @@ async def test_a_wiped_member_is_replaced_as_its_advice_says(tmp_path):
         await settled(supervisor)
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_refused_change_leaves_nothing_behind(tmp_path):
     async with cluster(tmp_path, 1) as supervisor:
@@ -241,6 +242,7 @@ async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(t
         assert [member.name for member in supervisor.source.view().members] == ["n1"]
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_join_that_a_stop_interrupts_is_finished_by_the_next_add(tmp_path):
     async with cluster(tmp_path, 1) as supervisor:

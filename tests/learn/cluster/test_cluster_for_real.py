@@ -23,6 +23,8 @@ from tests.support.requirements import require
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path):
     port = free_ports(7)[0]

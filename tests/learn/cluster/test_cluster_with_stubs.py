@@ -56,6 +56,7 @@ def directory(tmp_path):
     return path
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_killed_leader_is_replaced_and_comes_back(directory):
     async with cluster(directory) as supervisor:
@@ -76,6 +77,7 @@ async def test_a_killed_leader_is_replaced_and_comes_back(directory):
         )
 
 
+@pytest.mark.real_time
 @async_test
 async def test_pause_resume_and_stop_with_tls(directory):
     async with cluster(directory, tls=True) as supervisor:
@@ -103,6 +105,7 @@ async def test_pause_resume_and_stop_with_tls(directory):
             await supervisor.execute("explode", "n1")
 
 
+@pytest.mark.real_time
 @async_test
 async def test_restarting_all_brings_back_those_that_are_down(directory):
     async with cluster(directory) as supervisor:
@@ -118,6 +121,7 @@ async def test_restarting_all_brings_back_those_that_are_down(directory):
         await eventually(lambda: all_alive(supervisor), "all are back")
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_member_that_cannot_start_is_not_reported_as_started(directory):
     async with cluster(directory) as supervisor, control_server(supervisor):
@@ -137,6 +141,7 @@ async def test_a_member_that_cannot_start_is_not_reported_as_started(directory):
         assert (await supervisor.execute("restart", "n1")).startswith("n1 started: pid ")
 
 
+@pytest.mark.real_time
 @async_test
 async def test_shutting_down_ends_paused_members_too(directory):
     async with cluster(directory) as supervisor:
@@ -146,6 +151,7 @@ async def test_shutting_down_ends_paused_members_too(directory):
     assert {process.state for process in supervisor.cluster.processes.values()} == {"stopped"}
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(directory):
     async with cluster(directory, nodes=1) as supervisor:
@@ -155,6 +161,7 @@ async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(directory
         assert supervisor.source.view().members[0].state == "exited -6"
 
 
+@pytest.mark.real_time
 @async_test
 async def test_another_terminal_can_query_and_control_the_cluster(directory):
     async with cluster(directory) as supervisor, control_server(supervisor):
@@ -186,6 +193,7 @@ def test_another_users_cluster_is_reported_as_such(directory, monkeypatch):
         ask(directory, "status")
 
 
+@pytest.mark.real_time
 @async_test
 async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(directory):
     async with cluster(directory) as supervisor, control_server(supervisor):
@@ -202,6 +210,7 @@ async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(directory
             await supervisor.execute("kill", "leader")
 
 
+@pytest.mark.real_time
 @async_test
 async def test_the_control_socket_works_in_a_directory_with_a_long_name(tmp_path):
     directory = tmp_path / ("long" * 30)
@@ -210,6 +219,7 @@ async def test_the_control_socket_works_in_a_directory_with_a_long_name(tmp_path
         assert (await asyncio.to_thread(ask, directory, "status"))["status"]["quorum"] == 1
 
 
+@pytest.mark.real_time
 @async_test
 async def test_plain_lines_can_be_parsed(directory):
     written = io.StringIO()
@@ -239,6 +249,7 @@ async def test_plain_lines_can_be_parsed(directory):
     assert any(line.startswith("event ") and "n1   killed: kill -9" in line for line in lines)
 
 
+@pytest.mark.real_time
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
 @async_test
 async def test_no_member_outlives_a_cluster_that_was_killed(directory):

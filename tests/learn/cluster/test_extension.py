@@ -93,6 +93,7 @@ class Lamp(Running):
         return {"on": True}
 
 
+@pytest.mark.real_time
 @async_test
 async def test_it_runs_with_the_cluster_in_the_terminal_and_on_the_page(tmp_path):
     layout = prepare(Options(tmp_path, 1, free_ports(3)[0] + 1, False))

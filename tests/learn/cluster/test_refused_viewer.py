@@ -14,6 +14,9 @@ from tests.support.local_cluster import ENVIRONMENT, miniraft, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 
+pytestmark = pytest.mark.real_time
+
+
 REFUSED = r"^status alive=3/3 .*members=n1:no-access,n2:no-access,n3:no-access"
 NO_LEADER = "it has no leader, which a login needs"
 REMEDY = "`etcdctl-py --user root auth disable`"

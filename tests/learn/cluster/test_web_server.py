@@ -83,6 +83,7 @@ def directory(tmp_path):
     return tmp_path
 
 
+@pytest.mark.real_time
 @async_test
 async def test_only_the_files_of_the_page_are_served(directory):
     async with page(directory, 1) as browser:
@@ -100,6 +101,7 @@ async def test_only_the_files_of_the_page_are_served(directory):
             assert "Content-Security-Policy" in headers
 
 
+@pytest.mark.real_time
 @async_test
 async def test_other_sites_and_bad_input_are_refused(directory):
     async with page(directory, 1) as browser:
@@ -128,6 +130,7 @@ async def test_other_sites_and_bad_input_are_refused(directory):
         assert (await browser.get("member"))[0] == 405
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_page_gets_the_full_history_and_then_updates(directory):
     async with page(directory) as browser:
@@ -153,6 +156,7 @@ async def test_a_page_gets_the_full_history_and_then_updates(directory):
         assert "restart n2" in answer["message"]
 
 
+@pytest.mark.real_time
 @async_test
 async def test_puts_over_tls_go_to_the_chosen_member(directory):
     async with page(directory, tls=True) as browser:
@@ -178,6 +182,7 @@ async def test_puts_over_tls_go_to_the_chosen_member(directory):
         assert requests == [("n1", True, False), ("n1", False, False), ("n2", True, False)]
 
 
+@pytest.mark.real_time
 @async_test
 async def test_the_writer_counts_until_it_is_stopped(directory, monkeypatch):
     monkeypatch.setattr("miniraft.view.web.server.PERIOD_SECONDS", 0.05)
@@ -201,6 +206,7 @@ async def test_the_writer_counts_until_it_is_stopped(directory, monkeypatch):
         assert (await browser.hello())["writer"]["refused"] == 0, "the counters are reset"
 
 
+@pytest.mark.real_time
 @async_test
 async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(directory, monkeypatch):
     monkeypatch.setattr(web_server, "MAX_PAGES", 2)
@@ -220,6 +226,7 @@ async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_nam
         assert all("n1 is paused. Resume n1" in answer["text"] for status, answer in answers if status == 200)
 
 
+@pytest.mark.real_time
 @async_test
 async def test_a_page_that_missed_records_gets_the_full_history_again(directory, monkeypatch):
     monkeypatch.setattr("miniraft.view.model.model.History", functools.partial(History, 1))
@@ -237,6 +244,7 @@ async def served_url(supervisor, place):
         return supervisor.source.page_url, notice
 
 
+@pytest.mark.real_time
 def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(directory):
     layout = prepare(Options(directory / "cluster", 1, free_ports(3)[0] + 1, False))
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))

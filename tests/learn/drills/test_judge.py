@@ -5,6 +5,8 @@ import pytest
 from miniraft.learn.lab.drills.judge import Judge, NotYet
 from miniraft.learn.lab.drills.site import Site
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_check_gives_each_advice_at_once_and_only_once(tmp_path):
     said, said_before = [], []

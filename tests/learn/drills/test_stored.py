@@ -28,6 +28,7 @@ def test_only_what_is_older_than_the_original_is_a_loss(copy, expected):
     assert losses(ORIGINAL, copy) == expected
 
 
+@pytest.mark.real_time
 def test_the_history_has_the_puts_of_deleted_keys_until_they_are_compacted(tmp_path):
     with EtcdCluster(1) as cluster:
         client = cluster.client

@@ -57,6 +57,7 @@ SESSION = (
 )
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.programs)])
 @pytest.mark.executes_tmp_path
 def test_the_paths_of_a_node_lead_into_its_directory(tmp_path, shell):

@@ -66,6 +66,7 @@ def pid_of(directory, name):
     return until(lambda: components(directory)[name]["pid"], name)
 
 
+@pytest.mark.real_time
 def test_a_missing_program_is_named_with_the_remedy_and_nothing_is_created(tmp_path, programs, monkeypatch):
     (programs / "kube-scheduler").unlink()
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -193,6 +194,7 @@ def test_the_files_are_named_as_by_kubeadm(tmp_path, programs):
         assert file.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.real_time
 def test_without_haproxy_the_gateway_skips_an_api_server_that_is_down(tmp_path, programs):
     installation = installation_in(tmp_path, find_programs(programs)._replace(haproxy=None))
     with contextlib.ExitStack() as stack:
@@ -213,6 +215,7 @@ def test_without_haproxy_the_gateway_skips_an_api_server_that_is_down(tmp_path, 
         assert stack.enter_context(only.accept()[0]).recv(5) == b"hello"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("handler", "body"),
     [

@@ -55,12 +55,14 @@ def error_message(coroutine):
     return caught.value.message
 
 
+@pytest.mark.real_time
 def test_a_known_token_identifies_its_user_at_the_current_auth_revision(member):
     token = member.authorization.tokens.create("a", 5, "ann")
     member.authorization.users.add_role("r")
     assert run(member.credentials.identify(token.encode())) == AuthenticatedUser("ann", 2)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("token", [b"", b"x", b"x.3", b"x.10", b"\xff\xfe", b"x.y"])
 def test_a_token_that_no_later_entry_can_create_is_refused_immediately(member, token):
     async def scenario():
@@ -70,6 +72,7 @@ def test_a_token_that_no_later_entry_can_create_is_refused_immediately(member, t
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_token_from_an_unapplied_entry_waits_for_that_entry(member):
     async def scenario():
         waiting = as_asyncio(member.credentials.identify(b"letters.12"))
@@ -106,6 +109,7 @@ def test_waiting_for_the_entry_of_a_token_times_out():
         identified.result()
 
 
+@pytest.mark.real_time
 def test_passwords_are_hashed_as_etcd_does(member):
     async def scenario():
         hashed = await as_asyncio(member.credentials.hash_password("pä"))
@@ -123,6 +127,7 @@ def test_passwords_are_hashed_as_etcd_does(member):
     assert error_message(member.credentials.hash_password("x" * 73)) == too_long
 
 
+@pytest.mark.real_time
 def test_hashing_a_password_does_not_block_the_event_loop():
     loop_has_run = threading.Event()
     member = FakeMember(
@@ -141,6 +146,7 @@ def test_hashing_a_password_does_not_block_the_event_loop():
     assert asyncio.run(scenario()) == b"hashed"
 
 
+@pytest.mark.real_time
 def test_the_hashing_queue_is_bounded(member, monkeypatch):
     monkeypatch.setattr(module, "_MAX_WAITING", 2)
 
@@ -175,6 +181,7 @@ def test_the_auth_token_flag_is_parsed(tmp_path):
     assert read_token_options(f"jwt,sign-method=HS256,priv-key={key}").jwt.ttl_seconds == 300.0
 
 
+@pytest.mark.real_time
 def test_a_signed_token_keeps_its_auth_revision_and_expires_by_the_wall_clock(monkeypatch):
     member = FakeMember(CredentialSettings(jwt=JwtOptions("HS256", 60.0, private_key=b"secret")))
     credentials = member.credentials
@@ -189,6 +196,7 @@ def test_a_signed_token_keeps_its_auth_revision_and_expires_by_the_wall_clock(mo
     assert credentials.user_of(token) == ""
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("change", ["password", "user added again", "any, for a token without the claim"])
 def test_a_signed_token_ends_with_its_password(change):
     options = JwtOptions("HS256", 60.0, private_key=b"secret")
@@ -209,6 +217,7 @@ def test_a_signed_token_ends_with_its_password(change):
     assert member.credentials.user_of(token.encode()) == ""
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("password", ["", "\0", "\0" * 72 + "rest"], ids=["empty", "zero", "zeros"])
 def test_the_hash_of_an_empty_password_admits_nobody(member, password):
     stored = bcrypt.hashpw(b"", bcrypt.gensalt(4))

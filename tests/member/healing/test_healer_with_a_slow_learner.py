@@ -22,6 +22,7 @@ def resolved(value):
     return future
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(("is_connected", "removed"), [(True, []), (False, [LEARNER.id])])
 def test_a_learner_keeps_its_place_while_it_receives_its_data(is_connected, removed):
     changes = []

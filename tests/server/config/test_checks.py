@@ -25,6 +25,7 @@ def warned(*words):
     return load(words, {}).warnings
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("words", "message"),
     [
@@ -159,6 +160,7 @@ def test_refusals_say_what_to_type():
     )
 
 
+@pytest.mark.real_time
 def test_a_host_name_equals_the_address_it_resolves_to(monkeypatch):
     Resolver(monkeypatch).hosts |= {"n1.example": ["10.0.0.1"], "n2.example": ["10.0.0.2"]}
     words = ["--initial-cluster=default=http://10.0.0.1:2380"]

@@ -17,6 +17,8 @@ from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
 
 def run(*words, **environment):
     return subprocess.run(

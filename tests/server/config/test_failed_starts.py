@@ -13,6 +13,9 @@ from miniraft.testing import Etcd
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 
+pytestmark = pytest.mark.real_time
+
+
 ANY_PORT = "http://127.0.0.1:0"
 URL_FLAGS = ("listen-client", "advertise-client", "listen-peer", "initial-advertise-peer")
 # Without its capabilities, root is subject to permissions.

@@ -63,6 +63,7 @@ def test_the_meaning_of_a_value(line, fields, warns):
     assert bool(loaded.warnings) is warns
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("program", ["miniraft", "etcd"])
 def test_a_member_starts_with_all_these_values(tmp_path, program):
     """An empty URL flag leaves the earlier value in place, so the member keeps its own ports."""
@@ -87,6 +88,7 @@ BOUNDED = {
 }
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("extreme", EXTREMES)
 def test_a_member_serves_with_every_number_at_an_extreme(extreme, caplog):
     values = EXTREMES[extreme]

@@ -20,6 +20,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import running_etcd
 from tests.support.servers import linearizable_get, put, single_config
 
+pytestmark = pytest.mark.real_time
+
+
 TOKEN = "8A591FAB-1D72-41FA-BDF2-A27162FDA1E0"
 
 

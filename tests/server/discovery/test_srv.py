@@ -32,6 +32,7 @@ def found(monkeypatch, records, *urls, name="n1", suffix=""):
         return asyncio.run(find_members(DOMAIN, suffix, name, urls))
 
 
+@pytest.mark.real_time
 def test_the_record_of_this_member_gets_its_name(monkeypatch):
     records = {PLAIN: [record(1), record(2), record(3, "n3.elsewhere.invalid.")]}
     members = found(monkeypatch, records, "http://127.0.0.1:2")
@@ -43,18 +44,21 @@ def test_the_record_of_this_member_gets_its_name(monkeypatch):
     ]
 
 
+@pytest.mark.real_time
 def test_a_member_with_a_number_as_its_name_is_not_confused_with_another(monkeypatch):
     members = found(monkeypatch, {PLAIN: [record(1), record(2)]}, "http://127.0.0.1:2", name="0")
     assert len(members) == 2
     assert members["0"] == ("http://localhost:2",)
 
 
+@pytest.mark.real_time
 def test_records_for_http_and_https_are_combined(monkeypatch):
     records = {PLAIN: [record(1)], SECURE: [record(2)]}
     members = found(monkeypatch, records, "https://localhost:2")
     assert sorted(members.values()) == [("http://localhost:1",), ("https://localhost:2",)]
 
 
+@pytest.mark.real_time
 def test_discovery_srv_name_selects_the_records(monkeypatch):
     records = {f"_etcd-server-ssl-foo._tcp.{DOMAIN}": [record(2)]}
     assert found(monkeypatch, records, "https://localhost:2", suffix="foo") == {
@@ -62,6 +66,7 @@ def test_discovery_srv_name_selects_the_records(monkeypatch):
     }
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("records", "url", "words"),
     [
@@ -75,6 +80,7 @@ def test_missing_or_mismatched_records_are_reported(monkeypatch, records, url, w
         found(monkeypatch, records, url)
 
 
+@pytest.mark.real_time
 def test_an_invalid_domain_is_refused(monkeypatch):
     for domain in ("a" * 64, "a..b"):
         with dns_records(monkeypatch, {}), pytest.raises(DiscoveryError, match="dns lookup errors"):
@@ -84,6 +90,7 @@ def test_an_invalid_domain_is_refused(monkeypatch):
 LONG_DOMAIN = ".".join(["x" * 60] * 4)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("resolv_conf", "domain", "tried"),
     [
@@ -111,6 +118,7 @@ def test_search_domains_are_tried_in_the_order_of_go(monkeypatch, resolv_conf, d
     assert all(name in str(failure.value) for name in server.asked)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("answer", [NOERROR, SERVFAIL, REFUSED, SILENCE])
 def test_only_records_end_the_search(monkeypatch, answer):
     records = {f"{PLAIN}.a.test": answer, f"{PLAIN}.b.test": [record(1)], PLAIN: [record(2)]}
@@ -123,6 +131,7 @@ def test_only_records_end_the_search(monkeypatch, answer):
         }
 
 
+@pytest.mark.real_time
 def test_a_failure_of_the_server_is_reported_rather_than_a_missing_name(monkeypatch):
     with (
         dns_records(monkeypatch, {f"{PLAIN}.a.test": SERVFAIL}, "search a.test b.test"),
@@ -131,6 +140,7 @@ def test_a_failure_of_the_server_is_reported_rather_than_a_missing_name(monkeypa
         asyncio.run(look_up("etcd-server", "", DOMAIN))
 
 
+@pytest.mark.real_time
 def test_three_members_form_a_cluster_and_restart_without_dns(tmp_path, monkeypatch):
     async def scenario():
         cluster = TestCluster(tmp_path, discovery_srv=DOMAIN, initial_cluster="")
@@ -158,6 +168,7 @@ def test_three_members_form_a_cluster_and_restart_without_dns(tmp_path, monkeypa
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_members_start_with_the_same_state_without_knowing_each_others_names(tmp_path, monkeypatch):
     cluster = TestCluster(tmp_path, discovery_srv=DOMAIN, initial_cluster="")
     ports = [int(url.rpartition(":")[2]) for url in cluster.peer_urls.values()]
@@ -176,6 +187,7 @@ def test_members_start_with_the_same_state_without_knowing_each_others_names(tmp
     assert one == two == three
 
 
+@pytest.mark.real_time
 def test_a_new_member_finds_an_existing_cluster_by_dns(tmp_path, monkeypatch):
     async def scenario():
         cluster = TestCluster(tmp_path, 2, discovery_srv=DOMAIN, initial_cluster="")
@@ -194,6 +206,7 @@ def test_a_new_member_finds_an_existing_cluster_by_dns(tmp_path, monkeypatch):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_member_without_a_dns_record_is_refused(tmp_path, monkeypatch):
     cluster = TestCluster(tmp_path, 1, discovery_srv=DOMAIN, initial_cluster="")
     with dns_records(monkeypatch, {PLAIN: [record(1)]}), pytest.raises(StartError, match="discovery failed"):

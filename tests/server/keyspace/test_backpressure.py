@@ -2,12 +2,15 @@
 
 import threading
 
+import pytest
+
 from miniraft.member import backpressure
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, linearizable_get, put
 from tests.support.waiting import eventually, run_with_timeout
 
 
+@pytest.mark.real_time
 def test_acknowledgements_wait_for_a_slow_commit(tmp_path, monkeypatch):
     monkeypatch.setattr(backpressure, "_MAX_UNSTORED_BYTES", 5000)
     disk_works = threading.Event()

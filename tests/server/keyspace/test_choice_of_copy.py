@@ -16,6 +16,9 @@ from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.peer_ends import CLUSTER_ID, member
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 IDENTITY = DirectoryIdentity(100, 0, True)
 
 

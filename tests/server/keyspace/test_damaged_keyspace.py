@@ -18,6 +18,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.values import incompressible
 from tests.support.waiting import retry_until
 
+pytestmark = pytest.mark.real_time
+
+
 KEYS = 200 * PAGE_BYTES // 4096  # several pages of them
 PAGE_KIND_OFFSET = 10
 MARK = b"this value is going to be damaged "

@@ -28,6 +28,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 
 

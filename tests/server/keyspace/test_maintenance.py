@@ -4,6 +4,8 @@ import asyncio
 import hashlib
 from types import SimpleNamespace
 
+import pytest
+
 from miniraft.common.tasks import InlineFuture
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance import corruption_checks
@@ -17,6 +19,9 @@ from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config, start_server
 from tests.support.values import incompressible
 from tests.support.waiting import eventually, run_with_timeout
+
+pytestmark = pytest.mark.real_time
+
 
 BIG = incompressible(20_000).decode()
 

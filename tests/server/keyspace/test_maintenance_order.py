@@ -13,6 +13,8 @@ from miniraft.server.keyspace.maintenance import ClientSnapshot, Maintenance
 from tests.support.servers import as_asyncio
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def parts(logged):

@@ -14,6 +14,8 @@ from miniraft.server.server import start_server
 from tests.support.servers import put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(autouse=True)
 def frequent_checks(monkeypatch):

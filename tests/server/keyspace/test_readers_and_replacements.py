@@ -67,6 +67,7 @@ async def snapshot_from_the_leader(cluster, server):
     await eventually(lambda: get(server, "later99"))
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("replacement", [defragmentation, snapshot_from_the_leader])
 def test_all_readers_get_their_answers(tmp_path, monkeypatch, replacement):
     # Without disk space for a file, the backup reads the keyspace for as long as its client takes.

@@ -9,6 +9,8 @@ from tests.server.keyspace.lagging_follower import SMALL, make_follower_lag
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 def test_it_can_be_saved_and_defragmented_and_is_there_after_a_restart(tmp_path):
     async def scenario():

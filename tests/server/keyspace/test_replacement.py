@@ -10,6 +10,8 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 async def stop_without_keyspace(cluster, name):
     """Stops a member and removes its keyspace; its log stays."""

@@ -23,6 +23,9 @@ from tests.support.small_disks import fill, mounted_disk
 from tests.support.values import incompressible
 from tests.support.waiting import eventually, retry_until, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 MEGABYTE = incompressible(1_000_000)
 
 

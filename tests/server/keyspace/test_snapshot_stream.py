@@ -12,6 +12,8 @@ from miniraft.storage.store import Bucket
 from tests.server.keyspace.snapshots import pairs_of, run
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 def names(directory):
     return {path.name for path in directory.iterdir()}

@@ -11,6 +11,9 @@ from miniraft.testing import Etcd
 from tests.support.etcdctl import run_ours
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 QUOTA_BYTES, VALUE = 1 << 20, bytes(100_000)
 FLAGS = (f"--quota-backend-bytes={QUOTA_BYTES}", "--backend-batch-limit=1")
 

@@ -14,6 +14,9 @@ from miniraft.server.network.calls import CallError, OutgoingCall, ServedCall, c
 from miniraft.server.network.listener import Listener, ListenerOptions
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 HTTP2 = Http2Settings()
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 TEXT = "not so: 100 % – ünïcödé"

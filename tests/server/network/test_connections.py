@@ -19,6 +19,8 @@ from tests.support.free_ports import free_port
 from tests.support.memory_service import MemoryService
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 def test_output_for_a_closed_socket_is_dropped():
     async def scenario():

@@ -66,6 +66,7 @@ def test_the_shares_leave_descriptors_for_the_member(limit):
     assert min(128, limit // 2) <= limit - used <= 128
 
 
+@pytest.mark.real_time
 @needs_prlimit
 def test_the_soft_limit_is_raised_and_a_raised_limit_admits_more_clients(tmp_path, connect):
     with member_with_limits(tmp_path, LIMIT // 2, 2 * LIMIT) as member:
@@ -77,6 +78,7 @@ def test_the_soft_limit_is_raised_and_a_raised_limit_admits_more_clients(tmp_pat
         assert status_of(connect(member.client, WATCH_REQUEST)) == 200
 
 
+@pytest.mark.real_time
 def test_an_operator_can_work_while_clients_and_strangers_take_all_they_can(tmp_path, connect):
     with member_with_limits(tmp_path, LIMIT, LIMIT) as member:
         watches = [connect(member.client, WATCH_REQUEST) for _ in range(LIMIT)]
@@ -110,6 +112,7 @@ def test_an_operator_can_work_while_clients_and_strangers_take_all_they_can(tmp_
         assert "open files" not in member.log().replace("limit on open files", "")
 
 
+@pytest.mark.real_time
 def test_every_way_to_end_a_connection_frees_its_slot(tmp_path, connect):
     issued = CertificateAuthority(tmp_path).issue("server")
     tls = TlsOptions(cert_file=issued.cert_file, key_file=issued.key_file)

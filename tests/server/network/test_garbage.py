@@ -31,6 +31,7 @@ def only_arrivals_collect(monkeypatch):
     gc.set_threshold(*thresholds)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("request_bytes", [HALF_A_PUT, VERSION], ids=["uploads", "connections"])
 def test_what_clients_leave_behind_is_bounded(request_bytes):
     most = 1 + ALLOWED_BYTES // (garbage.CONNECTION_BYTES + len(request_bytes))

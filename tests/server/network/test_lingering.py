@@ -12,6 +12,9 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.real_time
+
+
 PUT = ("/etcdserverpb.KV/Put", framed(PutRequest(key=b"k")))
 
 

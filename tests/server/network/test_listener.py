@@ -88,6 +88,7 @@ def put_at_each(*targets):
             channel.unary_unary("/etcdserverpb.KV/Put")(PUT.SerializeToString(), timeout=PATIENCE_SECONDS)
 
 
+@pytest.mark.real_time
 def test_several_addresses(tmp_path):
     urls = ["http://127.0.0.1:0", "http://[::]:0", f"unix://{tmp_path}/socket"]
     with served(MemoryService(), urls=urls) as api:
@@ -105,6 +106,7 @@ def test_ipv6_addresses():
     assert api.service.revision == 1 + 2
 
 
+@pytest.mark.real_time
 def test_a_stale_unix_socket_is_replaced_but_one_in_use_is_not(tmp_path):
     path = tmp_path / "socket"
     with socket.socket(socket.AF_UNIX) as dead:
@@ -121,6 +123,7 @@ def test_a_stale_unix_socket_is_replaced_but_one_in_use_is_not(tmp_path):
 
 
 # What is served where -------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_grpc_and_http_on_different_listeners():
     service, metrics = MemoryService(), Metrics()
     with (
@@ -138,6 +141,7 @@ def test_grpc_and_http_on_different_listeners():
     assert f"grpc_server_started_total{{{labels}}} 2\n" in text, "both listeners count together"
 
 
+@pytest.mark.real_time
 def test_a_listener_for_monitoring_serves_nothing_else():
     with LoopThread() as thread:
         monitoring = MonitoringApi(MemoryService(), Metrics())
@@ -152,6 +156,7 @@ def test_a_listener_for_monitoring_serves_nothing_else():
         thread.run(serving.stop())
 
 
+@pytest.mark.real_time
 def test_a_request_that_blocks_the_loop_is_reported():
     class Slow(MonitoringApi):
         def open_exchange(self, exchange):
@@ -172,6 +177,7 @@ def test_a_request_that_blocks_the_loop_is_reported():
 
 
 # Pings ----------------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize("shortest_gap_ms", [0, 5000])
 def test_a_client_that_pings_too_often_gets_a_goaway(monkeypatch, shortest_gap_ms):
     """etcd does the same; five seconds is its default."""
@@ -190,6 +196,7 @@ def test_a_client_that_pings_too_often_gets_a_goaway(monkeypatch, shortest_gap_m
 
 
 # Start and stop -------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize("padding_bytes", [0, 10_000])
 def test_a_request_that_arrives_before_the_member_is_ready_is_answered_afterwards(monkeypatch, padding_bytes):
     begun, begin = [], AcceptedConnection.begin
@@ -216,6 +223,7 @@ def test_a_request_that_arrives_before_the_member_is_ready_is_answered_afterward
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 def test_nothing_is_answered_between_bind_and_start():
     with LoopThread() as thread:
         bound = listener("http://127.0.0.1:0")
@@ -231,6 +239,7 @@ def test_nothing_is_answered_between_bind_and_start():
         thread.run(bound.stop())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("kind", ["gRPC", "JSON"])
 def test_stop_lets_requests_finish(kind):
     service = MemoryService()
@@ -255,6 +264,7 @@ def test_stop_lets_requests_finish(kind):
             api.get("/version")
 
 
+@pytest.mark.real_time
 def test_stop_does_not_wait_for_ever(caplog):
     with served(MemoryService()) as api:
         api.service.hold_writes = True
@@ -266,6 +276,7 @@ def test_stop_does_not_wait_for_ever(caplog):
     assert "client connections are still busy after 0.1 s" in caplog.text
 
 
+@pytest.mark.real_time
 def test_stop_ends_idle_connections_and_streams_at_once():
     with served(MemoryService()) as api, api.connect() as silent, api.connect() as idle:
         stream = api.responses("Health/Watch", HealthCheckRequest())
@@ -278,6 +289,7 @@ def test_stop_ends_idle_connections_and_streams_at_once():
             next(stream)
 
 
+@pytest.mark.real_time
 def test_nothing_is_printed(capfd):
     with served(MemoryService()) as api:
         api.get("/version")

@@ -26,6 +26,7 @@ def resolver(monkeypatch):
     return Resolver(monkeypatch)
 
 
+@pytest.mark.real_time
 def test_lookups_run_side_by_side_and_each_only_once(resolver):
     hosts = [f"n{n}.test" for n in range(20)]
     resolver.hosts |= {host: ["127.0.0.1"] for host in hosts}
@@ -38,6 +39,7 @@ def test_lookups_run_side_by_side_and_each_only_once(resolver):
     assert sorted(resolver.asked) == sorted(hosts)
 
 
+@pytest.mark.real_time
 def test_a_slow_answer_serves_the_next_attempt_and_then_expires(resolver, monkeypatch):
     clock, may_answer = SimpleNamespace(now=0.0), threading.Event()
     monkeypatch.setattr(names, "time", SimpleNamespace(monotonic=lambda: clock.now))
@@ -62,12 +64,14 @@ def test_a_slow_answer_serves_the_next_attempt_and_then_expires(resolver, monkey
     assert resolver.asked == ["a.test"] * 2
 
 
+@pytest.mark.real_time
 def test_a_failure_is_not_kept(resolver):
     assert run_with_timeout(names.addresses_of("a.test")) == []
     resolver.hosts["a.test"] = ["127.0.0.1"]
     assert run_with_timeout(names.addresses_of("a.test")) == [("127.0.0.1", 0)]
 
 
+@pytest.mark.real_time
 def test_a_silent_or_refusing_address_does_not_hide_the_next(resolver, monkeypatch):
     resolver.hosts["a.test"] = ["127.0.0.2", "127.0.0.3", "127.0.0.1"]
     connect = names._connect
@@ -86,6 +90,7 @@ def test_a_silent_or_refusing_address_does_not_hide_the_next(resolver, monkeypat
         assert run_with_timeout(reached(listener.getsockname()[1])) == listener.getsockname()
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("one", "other", "is_same"),
     [
@@ -118,6 +123,7 @@ def test_the_same_text_is_preferred_and_needs_no_lookup(resolver):
 OWN_NAME = ["--initial-cluster=default=http://a.test:1", "--initial-advertise-peer-urls=http://127.0.0.1:1"]
 
 
+@pytest.mark.real_time
 def test_a_first_start_waits_for_its_own_name(resolver, monkeypatch, caplog, tmp_path):
     monkeypatch.setattr(names, "_LATE_NAME_PAUSE_SECONDS", 0)
     record = {"a.test": ["127.0.0.1"]}
@@ -126,12 +132,14 @@ def test_a_first_start_waits_for_its_own_name(resolver, monkeypatch, caplog, tmp
     assert caplog.text.count("failed to resolve URL Host") == 3
 
 
+@pytest.mark.real_time
 def test_a_name_that_never_resolves_is_named(monkeypatch, tmp_path):
     monkeypatch.setattr(names, "LATE_NAME_SECONDS", 0)
     with pytest.raises(ConfigError, match=r"a\.test does not resolve \(no such name\)"):
         load([*OWN_NAME, f"--data-dir={tmp_path}"], {})
 
 
+@pytest.mark.real_time
 def test_a_lookup_does_not_count_against_a_clients_timeout_for_connecting(resolver, monkeypatch):
     def take_a_minute():
         monkeypatch.setattr(sockets, "clock", lambda before=sockets.clock: before() + 60)
@@ -142,6 +150,7 @@ def test_a_lookup_does_not_count_against_a_clients_timeout_for_connecting(resolv
     assert resolver.asked == ["a.test"]
 
 
+@pytest.mark.real_time
 def test_a_lookup_is_repeated_after_an_unexpected_error():
     ask = Mock(side_effect=[MemoryError, "an answer"])
     with pytest.raises(MemoryError):
@@ -149,6 +158,7 @@ def test_a_lookup_is_repeated_after_an_unexpected_error():
     assert names._start(ask, "a.test").result(PATIENCE_SECONDS) == "an answer"
 
 
+@pytest.mark.real_time
 def test_a_lookup_without_a_thread_fails_like_one_without_an_answer(resolver, monkeypatch):
     resolver.hosts["peer.test"] = ["127.0.0.1"]
     with monkeypatch.context() as patch:

@@ -23,6 +23,8 @@ from tests.support.resolver import Resolver
 from tests.support.servers import TestCluster, get, put
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def resolver(monkeypatch):

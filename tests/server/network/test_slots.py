@@ -75,6 +75,7 @@ def test_a_closed_extra_connection_is_forgotten(member):
     assert slot() is None
 
 
+@pytest.mark.real_time
 def test_the_oldest_extra_connection_gets_a_slot_that_becomes_free(member):
     async def scenario():
         closed, older, newer = (member.connect() for _ in range(3))

@@ -16,6 +16,8 @@ from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
 
+pytestmark = pytest.mark.real_time
+
 
 def listening(url, options=None, beside=()):
     return listen(parse_url(url), options or SocketOptions(), "--flag", map(parse_url, beside))

@@ -13,6 +13,9 @@ from miniraft.server.peers.handshake import PROTOCOL
 from tests.support.peer_ends import CLUSTER_ID, End, connected, member
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 PEER = "/miniraft.peer.Peer/"
 KEY = b"an arbitrary key for this call"
 

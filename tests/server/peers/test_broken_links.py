@@ -15,6 +15,9 @@ from tests.support.free_ports import free_port
 from tests.support.peer_ends import End, bulk_stream, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 HEARTBEAT = Heartbeat(1, 2, 1, 0)
 
 

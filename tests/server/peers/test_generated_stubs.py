@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from miniraft.client import Client
 from miniraft.pb.rpc_pb2 import PutRequest
 from tests.support.certificates import CertificateAuthority
@@ -24,6 +26,7 @@ def start_grpcio_peer(directory, *arguments):
     return subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True)
 
 
+@pytest.mark.real_time
 def test_a_grpcio_peer_votes_and_acknowledges_a_put(tmp_path):
     """With two voters, the member can neither lead nor commit without it."""
     ca = CertificateAuthority(tmp_path)

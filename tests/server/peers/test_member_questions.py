@@ -11,6 +11,8 @@ from miniraft.server.peers.questions import QuestionChannel
 from tests.support.servers import TestCluster, single_config, start_server
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_call_to_an_unknown_member_fails(tmp_path):
     async def scenario():

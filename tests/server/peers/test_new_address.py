@@ -26,7 +26,10 @@ from tests.support.resolver import Resolver
 from tests.support.servers import TestCluster, get, put
 from tests.support.waiting import eventually, run_with_timeout
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs more loopback addresses than one")
+pytestmark = [
+    pytest.mark.real_time,
+    pytest.mark.skipif(sys.platform != "linux", reason="needs more loopback addresses than one"),
+]
 
 OLD, NEW, ELSEWHERE = "127.0.0.2", "127.0.0.1", "127.0.0.3"
 

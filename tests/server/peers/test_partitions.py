@@ -27,6 +27,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 OBSERVER = "/miniraft.observer.Observer/"
 
 

@@ -17,6 +17,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End
 from tests.support.server_under_test import MINIRAFT, running_server
 
+pytestmark = pytest.mark.real_time
+
 
 def ask(connection, path, method="GET", body=None):
     connection.request(method, path, body)

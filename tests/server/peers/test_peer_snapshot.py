@@ -22,6 +22,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 METADATA = SnapshotMetadata(100, 3, ConfigState((1, 2), (3,)))
 
 

@@ -38,6 +38,8 @@ from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 def self_signed(directory):
     """As with --peer-auto-tls."""

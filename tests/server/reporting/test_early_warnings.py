@@ -64,6 +64,7 @@ def test_a_certificate_is_warned_of_daily_until_it_is_replaced(logged, tmp_path)
     assert len(logged) == 3
 
 
+@pytest.mark.real_time
 def test_the_expiry_is_a_metric(tmp_path):
     own = CertificateAuthority(tmp_path / "ca").issue("member", hosts=("127.0.0.1",), valid_days=100)
     address = f"127.0.0.1:{free_port()}"

@@ -6,6 +6,8 @@ import sys
 import threading
 from contextlib import contextmanager
 
+import pytest
+
 from miniraft.server.reporting import slow_start
 from miniraft.testing.flags import member_flags
 from tests.support.free_ports import free_port
@@ -13,6 +15,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT, launch
 from tests.support.requirements import needs_linux
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.real_time
+
 
 IMPATIENT = (
     "import sys; from miniraft.server.reporting import slow_start; slow_start._FIRST_LOG_SECONDS = 0.05; "

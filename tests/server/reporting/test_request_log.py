@@ -4,6 +4,8 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection
 
+import pytest
+
 from miniraft.api.operations import OPERATIONS
 from miniraft.api.request_log import content
 from miniraft.client import Client, put
@@ -35,6 +37,7 @@ def test_no_request_shows_a_value_or_password():
     assert content(TxnRequest, compare.SerializeToString()) == 'compare:< key:"k" value_size:6 >'
 
 
+@pytest.mark.real_time
 def test_level_debug_logs_every_request_while_it_is_set(tmp_path):
     def set_level(level):
         with closing(HTTPConnection(address, timeout=PATIENCE_SECONDS)) as connection:

@@ -24,6 +24,8 @@ from tests.support.servers import TestCluster, single_config
 from tests.support.slow_peers import busy_peer, fake_peer, paused_process
 from tests.support.store_commits import commit_all
 
+pytestmark = pytest.mark.real_time
+
 
 def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
     async def scenario():

@@ -27,6 +27,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import single_config
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 BODY = b'{"key":"aw"}'
 JSON_FLAGS = ["listen_client_urls", "listen_client_http_urls"]
 

@@ -22,6 +22,8 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually, retry_until, run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 async def diverge(cluster, name):
     """Writes k=v, which the member `name` then holds as k=w."""

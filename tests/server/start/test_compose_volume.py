@@ -8,6 +8,8 @@ import pytest
 from miniraft.server.start.compose_volume import choose_directory
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
 
 def volume(directory, *directories):
     """Returns the path of `data` in a volume whose directories were written in this order."""

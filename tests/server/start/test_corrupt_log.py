@@ -12,6 +12,7 @@ def lose_end(path, value):
     path.write_bytes(path.read_bytes().partition(value)[0])
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("damage", [damage_value, lose_end])
 @pytest.mark.parametrize("count", [1, 3])
 def test_a_sole_member_is_told_only_of_rescue(tmp_path, count, damage):

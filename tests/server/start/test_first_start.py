@@ -11,6 +11,9 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import Tls, running_server
 from tests.support.servers import TestCluster, put
 
+pytestmark = pytest.mark.real_time
+
+
 NO_TICKS = {"heartbeat_interval_ms": 3_600_000, "election_timeout_ms": 36_000_000}
 
 

@@ -132,6 +132,7 @@ async def formed(tmp_path, **changes):
     return m1
 
 
+@pytest.mark.real_time
 def test_an_unreachable_peer_is_removed(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -151,6 +152,7 @@ def test_an_unreachable_peer_is_removed(tmp_path, logged):
     assert not waits(logged)
 
 
+@pytest.mark.real_time
 def test_the_flag_is_refused_while_another_member_runs(tmp_path):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -166,6 +168,7 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_flag_is_refused_beside_a_member_that_answers_late(tmp_path, short_first_attempt, logged):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -178,6 +181,7 @@ def test_the_flag_is_refused_beside_a_member_that_answers_late(tmp_path, short_f
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("is_by_file", [False, True])
 def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_path, short_waits, is_by_file):
     async def scenario():
@@ -205,6 +209,7 @@ def tls_of_m1_and_m2(tmp_path):
     )
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("changes", "evidence"),
     [
@@ -235,6 +240,7 @@ def test_a_member_is_not_lost_because_a_valid_certificate_is_refused(
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("has_data", [False, True])
 def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatch, logged, has_data):
     async def scenario():
@@ -264,6 +270,7 @@ def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatc
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp_path, monkeypatch, logged):
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
@@ -292,6 +299,7 @@ def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged):
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https")
@@ -317,6 +325,7 @@ def with_flags_of_m2(m1):
     return replace(m1.config, name="m2", initial_advertise_peer_urls=(m1.urls["m2"],), force_new_cluster=True)
 
 
+@pytest.mark.real_time
 def test_a_forced_start_at_a_lost_members_address_does_not_take_itself_for_that_member(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -329,6 +338,7 @@ def test_a_forced_start_at_a_lost_members_address_does_not_take_itself_for_that_
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_flag_is_refused_beside_a_starting_member_of_the_same_name(tmp_path, monkeypatch):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -342,6 +352,7 @@ def test_the_flag_is_refused_beside_a_starting_member_of_the_same_name(tmp_path,
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 @needs_linux("a full backlog drops packets")
 def test_a_host_that_drops_packets_counts_as_lost_after_the_wait(tmp_path, short_waits, logged):
     async def scenario():
@@ -354,6 +365,7 @@ def test_a_host_that_drops_packets_counts_as_lost_after_the_wait(tmp_path, short
     assert any(message == "forcing restart member" for _, message, _ in logged)
 
 
+@pytest.mark.real_time
 def test_an_empty_directory_is_refused(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
@@ -364,6 +376,7 @@ def test_an_empty_directory_is_refused(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
     async def force_again(m1):
         m1.directory = DataDirectory(tmp_path / "m1")
@@ -389,6 +402,7 @@ def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_restart_after_the_flag_warns_that_the_other_initial_members_are_left_out(tmp_path, logged):
     def warnings():
         return [fields["fix"] for _, message, fields in logged if "holds a cluster of one" in message]
@@ -404,6 +418,7 @@ def test_a_restart_after_the_flag_warns_that_the_other_initial_members_are_left_
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -444,6 +459,7 @@ async def is_forced_by(flags):
     return read_identity(root).lineage != before
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("on_purpose", ["delete the file", "start without the flag"])
 def test_a_flag_that_was_left_in_place_is_ignored_until_it_is_meant(tmp_path, logged, on_purpose):
     async def scenario():
@@ -459,6 +475,7 @@ def test_a_flag_that_was_left_in_place_is_ignored_until_it_is_meant(tmp_path, lo
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_file_forces_a_self_healing_member_whose_flag_is_ignored(tmp_path):
     async def scenario():
         flags = await forced_and_grown(tmp_path)
@@ -469,6 +486,7 @@ def test_the_file_forces_a_self_healing_member_whose_flag_is_ignored(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_file_is_deleted_once_the_cluster_has_quorum_and_not_before(tmp_path, monkeypatch, logged):
     async def scenario():
         async with TestCluster(tmp_path, 2, unsafe_no_fsync=True) as cluster:
@@ -488,12 +506,14 @@ def test_the_file_is_deleted_once_the_cluster_has_quorum_and_not_before(tmp_path
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_the_flag_stays_ignored_when_the_members_data_is_set_aside(tmp_path):
     asyncio.run(forced_and_grown(tmp_path))
     FormerData(tmp_path / "m1", None).set_aside()
     assert decide_force(tmp_path / "m1", has_flag=True, accepts_file=True) is Force.NONE
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     "step", ["DataDirectory.require_bump", "write_new_cluster", "record_used_force_flag", ""]
 )
@@ -520,6 +540,7 @@ def test_a_forced_member_bumps_its_revision_even_if_the_start_has_to_be_repeated
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_forcing_the_only_member_keeps_its_history_and_format(tmp_path):
     async def scenario():
         flags = single_config(tmp_path)

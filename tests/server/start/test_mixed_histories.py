@@ -17,6 +17,9 @@ from tests.promises.stored import unpack
 from tests.support.servers import single_config
 from tests.support.waiting import run_with_timeout
 
+pytestmark = pytest.mark.real_time
+
+
 PEER_URL = "http://127.0.0.1:1"  # only the ids come from it: a sole member is never called
 
 

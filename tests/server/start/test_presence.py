@@ -18,6 +18,8 @@ from tests.support.resolver import Resolver
 from tests.support.slow_peers import fake_peer, paused_process, waits
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 def new_url():
     return f"http://127.0.0.1:{free_port()}"

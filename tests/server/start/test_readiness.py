@@ -9,6 +9,9 @@ import pytest
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start import readiness
 
+pytestmark = pytest.mark.real_time
+
+
 CONFIG = ServerConfig(name="m1")
 OWN_ENTRY = "cluster.member.return_value"
 # For each attribute of a member: a value with which it is ready, and one with which it is not

@@ -10,6 +10,8 @@ from miniraft.server.start import root_password
 from tests.support.servers import single_config
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def file(tmp_path, monkeypatch):

@@ -9,6 +9,7 @@ from tests.support.servers import single_config
 from tests.support.waiting import run_with_timeout
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("default_directory", ["missing", "empty", "a link", "another log"])
 def test_a_restart_warns_only_of_a_log_that_it_does_not_use(tmp_path, logged, default_directory):
     async def scenario():

@@ -67,6 +67,7 @@ def test_the_flags_choose_the_placement(tmp_path, monkeypatch, flags, is_under_c
     assert type(RunningServer(config).placement) is placement
 
 
+@pytest.mark.real_time
 def test_a_waiting_member_says_that_it_is_empty_and_probes_an_unlisted_caller(waiting_member):
     async def scenario():
         probes = []
@@ -81,6 +82,7 @@ def test_a_waiting_member_says_that_it_is_empty_and_probes_an_unlisted_caller(wa
     run_with_timeout(scenario())
 
 
+@pytest.mark.real_time
 def test_a_waiting_member_is_alive_but_not_ready(waiting_member):
     async def scenario():
         async with waiting_member(listen_metrics_urls=(url,)):
@@ -90,6 +92,7 @@ def test_a_waiting_member_is_alive_but_not_ready(waiting_member):
     assert run_with_timeout(scenario()) == [200, 503]
 
 
+@pytest.mark.real_time
 def test_a_running_member_names_its_desired_members(start_member, on_loop):
     server = start_member()
     desired = server.placement.desired_members = f"m1={server.peer_urls[0]}"
@@ -97,6 +100,7 @@ def test_a_running_member_names_its_desired_members(start_member, on_loop):
     assert (reply.wanted_members, reply.is_empty) == (desired, False)
 
 
+@pytest.mark.real_time
 def test_a_probe_learns_the_ids_of_removed_members(start_member, on_loop, monkeypatch):
     monkeypatch.setattr(healer, "LISTEN_MS", 0)
     server = start_member(self_heal=True)
@@ -112,6 +116,7 @@ def test_a_probe_learns_the_ids_of_removed_members(start_member, on_loop, monkey
     assert on_loop(server.placement._look_at("m1", server.peer_urls)).removed_ids == {member_id}
 
 
+@pytest.mark.real_time
 def test_the_force_file_changes_the_configuration_of_the_run(start_member, on_loop, tmp_path, logged):
     on_loop(start_member().stop())
     (tmp_path / "m1" / FORCE_FILE).touch()
@@ -130,6 +135,7 @@ def page(url, path):
         return response.status, response.read().decode()
 
 
+@pytest.mark.real_time
 def test_a_new_cluster_neither_serves_nor_is_ready_before_it_has_a_second_voter(
     tmp_path, monkeypatch, logged
 ):
@@ -167,6 +173,7 @@ def test_a_new_cluster_neither_serves_nor_is_ready_before_it_has_a_second_voter(
     run_with_timeout(with_cleanup())
 
 
+@pytest.mark.real_time
 def test_a_cluster_of_one_that_has_served_goes_on_while_it_grows(start_member, on_loop, monkeypatch):
     monkeypatch.setattr(healer, "LISTEN_MS", 0)
     url = f"http://127.0.0.1:{free_port()}"
@@ -178,6 +185,7 @@ def test_a_cluster_of_one_that_has_served_goes_on_while_it_grows(start_member, o
     assert get(growing, "key") == "value"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("probe", "broken", "arguments"),
     [

@@ -2,12 +2,15 @@
 
 import asyncio
 
+import pytest
+
 from miniraft.member.identity import recognition
 from miniraft.server.peers.handshake import PeerRefusal, RefusalKind
 from miniraft.server.peers.link import PeerLink
 from tests.support.servers import TestCluster, linearizable_get, put
 
 
+@pytest.mark.real_time
 def test_an_answer_at_a_url_outside_the_member_list_ends_the_wait(tmp_path, monkeypatch):
     """With SRV discovery, the member list has host names, and a peer may advertise its IP address."""
     attempt, refused = PeerLink._attempt, set()

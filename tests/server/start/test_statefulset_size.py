@@ -22,6 +22,7 @@ def api(tmp_path, monkeypatch):
         yield server
 
 
+@pytest.mark.real_time
 def test_the_size_is_read_with_the_current_token(api):
     api.set_size(3, 5)
     assert read_size(Kubernetes(api.account), "db") == Size(3, 5)
@@ -32,12 +33,14 @@ def test_the_size_is_read_with_the_current_token(api):
     assert read_size(Kubernetes(api.account), "db") == Size(0)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("metadata", [{}, {"deletionTimestamp": "2026-01-01T00:00:00Z"}])
 def test_a_namespace_that_is_being_deleted(api, metadata):
     api.others["shop"] = {"metadata": metadata}
     assert is_namespace_deleted(Kubernetes(api.account)) == bool(metadata)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("status", "body", "words"),
     [
@@ -55,6 +58,7 @@ def test_an_error_or_an_unusable_statefulset_is_reported(api, status, body, word
         read_size(Kubernetes(api.account), "db")
 
 
+@pytest.mark.real_time
 def test_what_a_pod_lacks_is_named(api, tmp_path, monkeypatch):
     api.set_size(3)
     shutil.copy(CertificateAuthority(tmp_path / "other").cert_file, api.account / "ca.crt")

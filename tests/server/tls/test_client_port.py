@@ -91,6 +91,7 @@ def trusts(url, ca):
 
 
 # Access control -------------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_with_and_without_tls_side_by_side(ca, tmp_path):
     urls = ["http://127.0.0.1:0", "https://127.0.0.1:0", f"unixs://{tmp_path}/socket"]
     tls = TlsOptions(*files(ca.issue("server")))
@@ -106,6 +107,7 @@ def test_with_and_without_tls_side_by_side(ca, tmp_path):
             assert put(channel).header.revision == 4
 
 
+@pytest.mark.real_time
 def test_mutual_tls(ca, tmp_path):
     client, stranger = ca.issue("client"), CertificateAuthority(tmp_path / "b", "others").issue("client")
     with served_to_clients_of(ca) as api:
@@ -121,6 +123,7 @@ def test_mutual_tls(ca, tmp_path):
         assert api.service.revision == 2
 
 
+@pytest.mark.real_time
 def test_changes_to_the_crl_take_effect_immediately(ca, tmp_path, caplog):
     good, bad = ca.issue("good"), ca.issue("bad")
     crl_file = tmp_path / "crl.pem"
@@ -139,6 +142,7 @@ def test_changes_to_the_crl_take_effect_immediately(ca, tmp_path, caplog):
     assert f"open {crl_file}: no such file or directory" in caplog.text
 
 
+@pytest.mark.real_time
 def test_rejected_connections_are_logged_with_a_readable_reason(ca, tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
     others = CertificateAuthority(tmp_path / "b", "others")
@@ -155,6 +159,7 @@ def test_rejected_connections_are_logged_with_a_readable_reason(ca, tmp_path, ca
     assert "_ssl.c" not in caplog.text
 
 
+@pytest.mark.real_time
 def test_the_host_name_in_a_clients_certificate_must_be_allowed(ca):
     with served_to_clients_of(ca, allowed_hostnames=("apps.example", "10.1.2.3")) as api:
         for hosts, passes in (
@@ -167,6 +172,7 @@ def test_the_host_name_in_a_clients_certificate_must_be_allowed(ca):
             assert is_accepted(api, ca, ca.issue("client", hosts)) is passes
 
 
+@pytest.mark.real_time
 def test_versions_and_cipher_suites(ca):
     server = files(ca.issue("server"))
 
@@ -193,6 +199,7 @@ def test_versions_and_cipher_suites(ca):
             negotiated(limits, highest=ssl.TLSVersion.TLSv1_2)
 
 
+@pytest.mark.real_time
 def test_a_revoked_client_loses_its_open_connection(ca, tmp_path, caplog):
     good, bad = ca.issue("good"), ca.issue("bad")
     crl_file = tmp_path / "crl.pem"
@@ -224,6 +231,7 @@ def replace_files(old, new):
         Path(getattr(new, name)).rename(getattr(old, name))
 
 
+@pytest.mark.real_time
 def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
     old, new = CertificateAuthority(tmp_path / "old"), CertificateAuthority(tmp_path / "new")
     server = old.issue("server")
@@ -242,6 +250,7 @@ def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
             assert put(after).header.revision == 3
 
 
+@pytest.mark.real_time
 def test_a_broken_certificate_does_not_replace_a_good_one(ca, caplog):
     caplog.set_level(logging.INFO, "miniraft.listener")
     server = ca.issue("server")
@@ -334,6 +343,7 @@ HELLO = client_hello()
 PARTIAL_HANDSHAKES = {"nothing": b"", "half a ClientHello": HELLO[: len(HELLO) // 2], "a ClientHello": HELLO}
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
 def test_stalled_handshakes_do_not_block_other_clients(api, ca, sent):
     with contextlib.ExitStack() as stack:
@@ -343,6 +353,7 @@ def test_stalled_handshakes_do_not_block_other_clients(api, ca, sent):
             put(channel, timeout=listener_module.HANDSHAKE_SECONDS / 2)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(("handshake_seconds", "per_turn"), [(0, 1), (1, 1), (0.001, 10), (1e-6, 64)])
 def test_a_turn_begins_as_many_handshakes_as_fit_its_time(ca, handshake_seconds, per_turn):
     tls = TlsOptions(*files(ca.issue("server")))
@@ -382,6 +393,7 @@ def test_a_handshake_is_timed(ca):
     assert context.handshake_seconds > 0
 
 
+@pytest.mark.real_time
 @needs_linux("reads the links in /dev/fd")
 @pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
 def test_stalled_handshakes_time_out(api, ca, sent, monkeypatch):
@@ -402,6 +414,7 @@ def test_stalled_handshakes_time_out(api, ca, sent, monkeypatch):
         stream.cancel()
 
 
+@pytest.mark.real_time
 def test_a_slow_handshake_within_the_timeout_is_served(api, ca):
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = ssl.create_default_context(cafile=ca.cert_file)
@@ -429,6 +442,7 @@ def test_a_slow_handshake_within_the_timeout_is_served(api, ca):
                     answer += client.read(65536)
 
 
+@pytest.mark.real_time
 def test_a_stopping_listener_leaves_no_handshake_behind(api):
     with contextlib.ExitStack() as stack:
         silent = [stack.enter_context(api.connect()) for _ in range(20)]
@@ -438,6 +452,7 @@ def test_a_stopping_listener_leaves_no_handshake_behind(api):
         until(lambda: all(map(is_closed, silent)))
 
 
+@pytest.mark.real_time
 def test_only_clients_with_an_allowed_common_name_are_served(ca):
     with served_to_clients_of(ca, allowed_common_names=("api",)) as api:
         assert is_accepted(api, ca, ca.issue("api"))
@@ -456,6 +471,7 @@ def a_connection(ca):
         yield api, connection
 
 
+@pytest.mark.real_time
 def test_stop_does_not_wait_for_an_idle_client_to_close(ca, caplog, monkeypatch):
     monkeypatch.setattr(connections, "_MAX_WAIT_MS", 600_000)
     with a_connection(ca) as (api, connection):
@@ -465,6 +481,7 @@ def test_stop_does_not_wait_for_an_idle_client_to_close(ca, caplog, monkeypatch)
     assert "still busy" not in caplog.text
 
 
+@pytest.mark.real_time
 def test_stop_waits_until_a_slow_client_has_its_response(ca):
     with a_connection(ca) as (api, connection), secure_channel(api.url, ca) as channel:
         for number in range(12):

@@ -95,6 +95,7 @@ def client_context(ca, client):
     return context
 
 
+@pytest.mark.real_time
 def test_each_rule_must_hold(ca, tmp_path):
     good, wrong = ca.issue("good"), ca.issue("wrong", ("10.0.0.1",))
     for rules in (
@@ -111,6 +112,7 @@ def test_each_rule_must_hold(ca, tmp_path):
     assert str(error) == f"transport: certificate serial {serial:x} revoked"
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_a_revoked_client_cannot_resume_a_session(ca, tmp_path, version):
     client = ca.issue("client")
@@ -155,6 +157,7 @@ def test_a_session_is_resumed_by_its_id_only_until_a_certificate_expires(
         shake_hands(server, client, first[0].session)
 
 
+@pytest.mark.real_time
 def test_an_intermediate_ca_can_be_revoked(ca, tmp_path):
     """The client presents its own certificate and that of the intermediate CA."""
     intermediate = CertificateAuthority(tmp_path / "intermediate", "intermediate")
@@ -171,6 +174,7 @@ def test_an_intermediate_ca_can_be_revoked(ca, tmp_path):
         assert "revoked" in str(nth_refusal(refused, 1))
 
 
+@pytest.mark.real_time
 def test_every_revocation_list_in_a_file_counts(ca, tmp_path):
     first, second, allowed = (ca.issue(name) for name in ("first", "second", "allowed"))
     lists = [Path(ca.revoke(tmp_path / "one.pem", client)).read_text() for client in (first, second)]
@@ -203,6 +207,7 @@ def _sign(ca, intermediate):
     )
 
 
+@pytest.mark.real_time
 def test_an_unreadable_crl_refuses_all_clients(ca, tmp_path):
     client, crl_file = ca.issue("client"), tmp_path / "crl.pem"
     crl_file.write_text("-----BEGIN nonsense")
@@ -225,6 +230,7 @@ def test_the_systems_cas_are_trusted_only_without_a_ca_file(ca, tmp_path, monkey
         shake_hands(server, caller)
 
 
+@pytest.mark.real_time
 def test_a_replaced_ca_file_is_loaded_without_a_restart(ca):
     async def reload():
         earlier = reloading.context

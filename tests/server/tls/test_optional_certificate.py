@@ -13,6 +13,7 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 
 
+@pytest.mark.real_time
 def test_a_certificate_is_optional_only_while_clients_have_to_log_in(tmp_path):
     ca = CertificateAuthority(tmp_path / "ca")
     served, root = ca.issue("server"), ca.issue("root")

@@ -17,6 +17,9 @@ from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 
+pytestmark = pytest.mark.real_time
+
+
 PAGES = {"client": "/version", "peer": "/members", "metrics": "/metrics"}  # by port
 ALL_PORTS = set(PAGES)
 CLIENT_PORTS = {"client", "metrics"}

@@ -14,6 +14,9 @@ from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.real_time
+
+
 # Each line is what happens between two looks at the files.
 ROTATIONS = {
     "correct": (["trust-both", "", "switch-server switch-caller", "", "trust-new"], 0),

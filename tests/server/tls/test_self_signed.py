@@ -66,6 +66,7 @@ def test_a_missing_key_causes_a_new_pair_to_be_created(tmp_path):
     assert again.cert_file == effective.cert_file
 
 
+@pytest.mark.real_time
 def test_invalid_files_are_reported_with_the_remedy(tmp_path):
     effective = with_self_signed(config(tmp_path), tmp_path)
     peer_key = (tmp_path / "fixtures" / "peer" / "key.pem").read_bytes()

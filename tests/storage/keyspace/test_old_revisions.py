@@ -69,6 +69,7 @@ def assert_same(result, expected, request):
     assert found == (list(expected.kvs), expected.more, expected.count), request
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_same_answers_as_the_model(seed):
     chance = random.Random(seed)

@@ -704,6 +704,7 @@ def test_bad_arguments(word):
     assert (outcome.code, outcome.out) == (128, b"")
 
 
+@pytest.mark.real_time
 def test_nobody_answers():
     outcome = run_ours(f"--endpoints=127.0.0.1:{free_port()}", "doctor")
     assert outcome.code == 1
@@ -711,6 +712,7 @@ def test_nobody_answers():
     assert b"Not checked:" in outcome.out
 
 
+@pytest.mark.real_time
 def test_commands_do_not_conflict_with_the_users_variables(etcd):
     etcd.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
     variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}

@@ -28,6 +28,7 @@ sys.exit(command.main(sys.argv[2:]))
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("client", ["miniraft", "etcd"])
 def test_the_default_is_a_private_socket_at_which_the_printed_command_reads(etcd, tmp_path, client):
     program = [real_binary("etcdctl")] if client == "etcd" else [sys.executable, "-m", "etcdctl_py"]

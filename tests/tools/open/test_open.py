@@ -117,6 +117,7 @@ def served(own):
 
 
 # What is served -------------------------------------------------------------------------------
+@pytest.mark.real_time
 def test_keys_that_were_compacted_away_are_there_and_no_file_is_touched(accident):
     def state():
         return files_in(accident.directory), {
@@ -138,6 +139,7 @@ def test_keys_that_were_compacted_away_are_there_and_no_file_is_touched(accident
     assert state() == before
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("target", SYSTEMS)
 def test_a_snapshot_of_an_earlier_revision_restores_a_cluster(accident, target, tmp_path):
     with Opened(accident.backup, "--log", accident.data, "--to-rev", 6) as opened:
@@ -152,6 +154,7 @@ def test_a_snapshot_of_an_earlier_revision_restores_a_cluster(accident, target, 
         assert call.put(b"next") == 7
 
 
+@pytest.mark.real_time
 def test_a_lease_that_ends_with_the_next_revision_or_before_the_backup_still_exists(tmp_path):
     with Processes(tmp_path) as processes:
         member = processes.new("n1")
@@ -167,6 +170,7 @@ def test_a_lease_that_ends_with_the_next_revision_or_before_the_backup_still_exi
             assert ("granted again" in opened.log()) == (ttl == 60)
 
 
+@pytest.mark.real_time
 def test_a_watch_replays_history_and_answers_progress_requests(served):
     assert [event.kv.mod_revision for event in events_between(served.channel, 2, 8)] == [
         2,
@@ -188,6 +192,7 @@ def test_a_watch_replays_history_and_answers_progress_requests(served):
     responses.cancel()
 
 
+@pytest.mark.real_time
 def test_no_call_changes_anything(served):
     before = served.call("Maintenance/Hash", pb.HashRequest())
     requests = {
@@ -217,6 +222,7 @@ def test_no_call_changes_anything(served):
     assert served.call("KV/Txn", pb.TxnRequest(success=[{"request_range": {"key": b"other"}}])).succeeded
 
 
+@pytest.mark.real_time
 def test_the_member_list_does_not_lead_to_the_live_cluster(served):
     listed = served.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))
     assert [list(member.clientURLs) for member in listed.members] == [[served.url]]
@@ -273,6 +279,7 @@ def post(opened, **headers):
         return response.status, response.getheader("access-control-allow-origin")
 
 
+@pytest.mark.real_time
 def test_a_web_page_cannot_read_it(served):
     page = "http://page.example"
     socket = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Version": "13"}
@@ -292,6 +299,7 @@ def test_other_addresses_than_loopback_need_a_flag(tmp_path, host):
         )
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
 def test_a_unix_socket_is_private_and_a_signal_removes_it(own, tmp_path_factory, number):
     path = tmp_path_factory.mktemp("s") / "s"
@@ -302,6 +310,7 @@ def test_a_unix_socket_is_private_and_a_signal_removes_it(own, tmp_path_factory,
     assert not path.exists()
 
 
+@pytest.mark.real_time
 def test_a_port_in_use_is_reported(own, served):
     assert "--listen-client-urls" in Opened(own.backup, url=served.url).refusal()
 
@@ -334,6 +343,7 @@ def flip(data, offset):
     return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
@@ -421,6 +431,7 @@ def test_logs_of_other_histories(own, tmp_path, system):
         assert not opened.said("In doubt")
 
 
+@pytest.mark.real_time
 def test_a_replay_that_differs_from_the_members_database(own, tmp_path):
     data = shutil.copytree(own.data, tmp_path / "copy")
     with Processes(tmp_path) as processes:
@@ -523,6 +534,7 @@ def test_a_backup_of_etcd_and_the_logs_on_both_sides_of_an_in_place_migration(tm
             assert opened.said("Checked").endswith(f"database at revision {last}")
 
 
+@pytest.mark.real_time
 def test_a_backup_is_rolled_forward_across_the_bump_of_a_forced_start(tmp_path):
     with Processes(tmp_path) as processes:
         member = processes.new("n1")

@@ -66,6 +66,7 @@ def test_each_kind_of_write_and_whether_it_is_sure():
     assert changes[-2:] == ["d=1?", "d deleted?"]
 
 
+@pytest.mark.real_time
 def test_a_deleted_value_comes_back_from_a_purged_log(tmp_path):
     deletion = pb.DeleteRangeRequest(key=b"/app/", range_end=b"/app0")
     requests = [

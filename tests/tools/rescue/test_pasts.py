@@ -160,6 +160,7 @@ def test_v2_keys_are_named_until_a_snap_file_shows_them_deleted(tmp_path, snap_k
 
 
 # The restore ----------------------------------------------------------------------------------
+@pytest.mark.real_time
 @pytest.mark.parametrize("flags", [[], ["--lost=m2"], ["--initial-cluster=a=http://127.0.0.1:1"]])
 def test_no_restore_is_printed_without_a_declared_loss(tmp_path, flags):
     code, report = rescued(directory(tmp_path / "data", log_of(b"a")), "-o", tmp_path / "out.db", *flags)
@@ -168,6 +169,7 @@ def test_no_restore_is_printed_without_a_declared_loss(tmp_path, flags):
     assert "--lost=all" in report["steps"][-1]["sentence"]
 
 
+@pytest.mark.real_time
 def test_the_check_lets_only_older_directories_be_replaced(tmp_path):
     given = directory(tmp_path / "given", log_of(b"a", b"b"))
     report = rescued(given, "--lost=all", "--output", tmp_path / "out.db")[1]
@@ -188,6 +190,7 @@ def test_a_restore_as_root_keeps_the_owner(tmp_path):
     assert {(path.stat().st_uid, path.stat().st_gid) for path in data.rglob("*")} == {(NOBODY, NOBODY - 1)}
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("keys", "said", "unsaid"),
     [

@@ -102,10 +102,12 @@ def test_no_restore_is_printed_for_members_that_nothing_names(lives, tmp_path):
     assert "all members in --initial-cluster" in report["steps"][0]["sentence"]
 
 
+@pytest.mark.real_time
 def test_intact_files_of_miniraft_are_named_as_unreadable_for_etcd(lives):
     assert "etcd cannot read a directory in miniraft's format" in str(rescued(lives / "first")[1]["steps"])
 
 
+@pytest.mark.real_time
 def test_intact_files_in_an_archive(lives, tmp_path):
     with tarfile.open(tmp_path / "all.tar", "w") as archive:
         archive.add(lives / "second", "var/lib/etcd")
@@ -116,6 +118,7 @@ def test_intact_files_in_an_archive(lives, tmp_path):
     ]
 
 
+@pytest.mark.real_time
 def test_intact_files_have_their_owner_named(lives):
     data = lives / "first"
     try:
@@ -125,6 +128,7 @@ def test_intact_files_have_their_owner_named(lives):
     assert f"{data} belongs to the user {owner};" in str(rescued(data)[1]["steps"])
 
 
+@pytest.mark.real_time
 def test_a_long_rescue_shows_its_progress(lives, tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("miniraft.tools.rescue.bar._PLAIN_INTERVAL_SECONDS", 3600)
     rescued(lives / "first")
@@ -137,6 +141,7 @@ def test_a_long_rescue_shows_its_progress(lives, tmp_path, monkeypatch, capsys):
     assert (shown[0][1], shown[-1]) == ("reading a database", ("100", "writing"))
 
 
+@pytest.mark.real_time
 def test_parts_of_a_directory_are_one_member(lives, tmp_path):
     def members(*paths):
         code, report = rescued(*paths)
@@ -149,6 +154,7 @@ def test_parts_of_a_directory_are_one_member(lives, tmp_path):
     assert members(first, logs[0], second, logs[1]) == [("first", [])] * 2
 
 
+@pytest.mark.real_time
 def test_the_sides_of_a_split_brain_are_never_merged(lives, tmp_path):
     with pytest.raises(RescueError, match="divergent histories"):
         rescued(lives / "first", lives / "second")
@@ -161,6 +167,7 @@ def test_the_sides_of_a_split_brain_are_never_merged(lives, tmp_path):
         assert rescued(data, f"--backup={lives / name}.db")[0] == 0
 
 
+@pytest.mark.real_time
 def test_no_file_is_overwritten(lives):
     with pytest.raises(RescueError, match="is never overwritten"):
         rescued(lives / "first", "--output", lives / "first.db")
@@ -198,6 +205,7 @@ def test_spans_without_others():
     assert without([(0, 10), (20, 30), (40, 50)], [(0, 2), (5, 25), (29, 60)]) == [(2, 5), (25, 29)]
 
 
+@pytest.mark.real_time
 def test_random_bytes_give_no_traceback(lives, tmp_path):
     assert fuzz([lives / "first"], tmp_path, range(25)) > 0
 

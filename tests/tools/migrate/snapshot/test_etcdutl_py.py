@@ -129,6 +129,7 @@ def test_status_reports_a_value_that_is_no_pair(tmp_path, value):
     assert "a value in bucket key is damaged" in err
 
 
+@pytest.mark.real_time
 def test_status_of_empty_databases(tmp_path, etcd):
     """A store without writes, a database without buckets, and an empty file."""
     fresh, bare, nothing = (tmp_path / name for name in ("fresh", "bare", "nothing"))
@@ -186,6 +187,7 @@ def test_export_names_the_quota_that_etcd_needs_if_the_default_is_too_small(data
     assert f"100% of its default quota. Start etcd with --quota-backend-bytes={2 * size_bytes} " in err
 
 
+@pytest.mark.real_time
 def test_status_imports_neither_the_member_nor_the_client(tmp_path):
     """Scripts check each backup with it, and imports are most of its run time."""
     script = (

@@ -127,6 +127,7 @@ def test_a_failure_leaves_only_a_mark_that_prevents_a_start(tmp_path, existed, w
         open_log(RealDisk(wal))[0].close()
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("step", ["BoltContents.verify_hash", "Staging.decide"])
 def test_a_restore_that_was_killed_prevents_a_start_and_can_be_repeated(tmp_path, step):
     snapshot = exported_snapshot(tmp_path)
@@ -286,10 +287,12 @@ def check_cluster_of(tmp_path, restored_names):
     asyncio.run(scenario())
 
 
+@pytest.mark.real_time
 def test_three_restored_members_form_a_cluster(tmp_path):
     check_cluster_of(tmp_path, ("m1", "m2", "m3"))
 
 
+@pytest.mark.real_time
 def test_a_member_started_empty_by_mistake_gets_the_data(tmp_path):
     check_cluster_of(tmp_path, ("m1", "m2"))
 
@@ -311,6 +314,7 @@ def test_the_lineage_depends_on_the_data_alone(tmp_path):
     assert len({original.lineage, *(other.lineage for other in (*others, *by_default))}) == 4
 
 
+@pytest.mark.real_time
 def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog):
     older = exported_snapshot(tmp_path / "older", value=b"older", applied_index=8000)
     newer = exported_snapshot(tmp_path / "newer", value=b"newer", applied_index=9000)
@@ -344,6 +348,7 @@ def test_restoring_a_large_keyspace_is_fast(tmp_path):
     assert time.process_time() - started < 10  # about 0.3 s; catches quadratic behaviour
 
 
+@pytest.mark.real_time
 def test_each_restore_of_one_backup_begins_above_the_revisions_of_the_one_before(tmp_path):
     snapshot = exported_snapshot(tmp_path)
 
