@@ -295,26 +295,68 @@ class LearnerAnswer(_message.Message):
     def __init__(self, error_code: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
 
 class HashQuestion(_message.Message):
-    __slots__ = ("revision", "committed_index")
+    __slots__ = ("revision", "committed_index", "wants_testimony", "notice")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WANTS_TESTIMONY_FIELD_NUMBER: _ClassVar[int]
+    NOTICE_FIELD_NUMBER: _ClassVar[int]
     revision: int
     committed_index: int
-    def __init__(self, revision: _Optional[int] = ..., committed_index: _Optional[int] = ...) -> None: ...
+    wants_testimony: bool
+    notice: HashNotice
+    def __init__(self, revision: _Optional[int] = ..., committed_index: _Optional[int] = ..., wants_testimony: _Optional[bool] = ..., notice: _Optional[_Union[HashNotice, _Mapping]] = ...) -> None: ...
+
+class HashNotice(_message.Message):
+    __slots__ = ("sender", "majority", "is_proven", "revision", "keyspace_id")
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    MAJORITY_FIELD_NUMBER: _ClassVar[int]
+    IS_PROVEN_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
+    sender: int
+    majority: _containers.RepeatedScalarFieldContainer[int]
+    is_proven: bool
+    revision: int
+    keyspace_id: int
+    def __init__(self, sender: _Optional[int] = ..., majority: _Optional[_Iterable[int]] = ..., is_proven: _Optional[bool] = ..., revision: _Optional[int] = ..., keyspace_id: _Optional[int] = ...) -> None: ...
+
+class HashTestimony(_message.Message):
+    __slots__ = ("users_hash", "leases_hash", "alarms_hash", "applied_index", "committed_index", "is_witness", "copied_to", "standing", "keyspace_id")
+    USERS_HASH_FIELD_NUMBER: _ClassVar[int]
+    LEASES_HASH_FIELD_NUMBER: _ClassVar[int]
+    ALARMS_HASH_FIELD_NUMBER: _ClassVar[int]
+    APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    IS_WITNESS_FIELD_NUMBER: _ClassVar[int]
+    COPIED_TO_FIELD_NUMBER: _ClassVar[int]
+    STANDING_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
+    users_hash: int
+    leases_hash: int
+    alarms_hash: int
+    applied_index: int
+    committed_index: int
+    is_witness: bool
+    copied_to: _containers.RepeatedScalarFieldContainer[int]
+    standing: int
+    keyspace_id: int
+    def __init__(self, users_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., alarms_hash: _Optional[int] = ..., applied_index: _Optional[int] = ..., committed_index: _Optional[int] = ..., is_witness: _Optional[bool] = ..., copied_to: _Optional[_Iterable[int]] = ..., standing: _Optional[int] = ..., keyspace_id: _Optional[int] = ...) -> None: ...
 
 class HashAnswer(_message.Message):
-    __slots__ = ("hash", "compact_revision", "hash_revision", "error_code", "error")
+    __slots__ = ("hash", "compact_revision", "hash_revision", "error_code", "error", "testimony")
     HASH_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     HASH_REVISION_FIELD_NUMBER: _ClassVar[int]
     ERROR_CODE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    TESTIMONY_FIELD_NUMBER: _ClassVar[int]
     hash: int
     compact_revision: int
     hash_revision: int
     error_code: int
     error: str
-    def __init__(self, hash: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash_revision: _Optional[int] = ..., error_code: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    testimony: HashTestimony
+    def __init__(self, hash: _Optional[int] = ..., compact_revision: _Optional[int] = ..., hash_revision: _Optional[int] = ..., error_code: _Optional[int] = ..., error: _Optional[str] = ..., testimony: _Optional[_Union[HashTestimony, _Mapping]] = ...) -> None: ...
 
 class KeyspaceQuestion(_message.Message):
     __slots__ = ("member_id",)

@@ -26,6 +26,12 @@ if TYPE_CHECKING:
 _OWN_PROCESS = Path("/proc/self")
 
 
+class Repairs:
+    """What this process has repaired. Each repair begins a new run of the member, with new counters."""
+
+    keyspace_replaced_unix_seconds = 0.0
+
+
 def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
     """Yields CPU time, memory, file descriptors and traffic under the names of Go programs, and restarts."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
@@ -37,6 +43,11 @@ def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
         "miniraft_task_restarts_total",
         "Background tasks that were started again after an unexpected error.",
         Failures.restart_count,
+    )
+    yield gauge(
+        "miniraft_keyspace_replaced_time_seconds",
+        "Unix time at which this process last replaced its keyspace with another member's; 0 if it has not.",
+        Repairs.keyspace_replaced_unix_seconds,
     )
     yield gauge("process_max_fds", "File descriptors allowed.", file_limit)
     yield gauge("os_fd_limit", "File descriptors allowed.", file_limit)

@@ -23,7 +23,8 @@ hand and forces new clusters. Four more things must then hold:
 - In the end, the voters are exactly the pods. To get there, the operator may only run the commands that the
   members' logs ask for, and force a cluster after quorum loss.
 
-The option `--auto-defragment` gives longer runs, which check that members take turns.
+The option `--auto-defragment` gives longer runs, which check that members take turns. With `--wrong-data`, a
+member's data changes silently, and the corruption checks have to deal with it: see `faults/wrong_data.py`.
 
 The faults of a run are these:
 

@@ -40,6 +40,9 @@ def main(arguments: list[str] | None = None) -> int:
         action="store_true",
         help="long runs with few faults, in which members take turns to defragment",
     )
+    parser.add_argument(
+        "--wrong-data", action="store_true", help="silently change a value, key or password on one member"
+    )
     parser.add_argument("--trace", action="store_true", help="print every event")
     parsed = parser.parse_args(arguments)
     safety_ms = None if parsed.seconds is None else parsed.seconds * 1000
@@ -50,6 +53,7 @@ def main(arguments: list[str] | None = None) -> int:
         parsed.watches,
         parsed.self_heal or None,
         parsed.auto_defragment or None,
+        parsed.wrong_data or None,
     )
     try:
         generate_options(parsed.seed, overrides)

@@ -98,6 +98,7 @@ class Options:
     disk_failure_rate: float = 0.03  # a sync fails
     bit_flip_rate: float = 0.0
     value_damage_rate: float = 0.0  # a disk damages a value of the store
+    wrong_data: bool = False  # see `faults/wrong_data.py`; excludes other damage to a directory
     clock_jump_rate: float = 0.1  # the wall clock jumps
     transfer_rate: float = 0.1
     disconnect_rate: float = 0.1
@@ -142,6 +143,7 @@ class Overrides(NamedTuple):
     watch_clients: int | None = None
     self_heal: bool | None = None
     auto_defragment: bool | None = None
+    wrong_data: bool | None = None
 
 
 USERS = ("", "root", "alice", "bob")  # the first is anonymous
@@ -354,6 +356,10 @@ _AUTO_DEFRAGMENT: dict[str, Any] = {
     "watch_clients": 0,
     "drop_share": 0.0,
 }
+# Laid over the theme. The checks promise nothing once most members have lost their data in other ways.
+_WRONG_DATA: dict[str, Any] = dict.fromkeys(
+    ("bit_flip_rate", "value_damage_rate", "mix_up_rate", "rollback_rate", "found_volume_rate"), 0.0
+)
 
 
 def generate_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
@@ -378,6 +384,8 @@ def generate_options(seed: int, overrides: Overrides = Overrides()) -> Options: 
             raise ValueError("--auto-defragment needs members that stay: omit --operators and --self-heal")
         values = {name: value / 20 if name.endswith("_rate") else value for name, value in values.items()}
         values |= _AUTO_DEFRAGMENT
+    if overrides.wrong_data:
+        values |= _WRONG_DATA | {"nodes": values.get("nodes", Random(f"{seed} wrong data").choice(_SEVERAL))}
     values |= {name: value for name, value in overrides._asdict().items() if value is not None}
     options = replace(_generate_sizes_and_clients(random), **values)
     if options.self_heal:

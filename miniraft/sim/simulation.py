@@ -15,6 +15,7 @@ from miniraft.sim.checkers.message_rules import MessageRules
 from miniraft.sim.checkers.model import Model
 from miniraft.sim.checkers.raft_checker import RaftChecker
 from miniraft.sim.checkers.replicas import ReplicaChecker
+from miniraft.sim.checkers.verdicts import VerdictChecker
 from miniraft.sim.clients.administrators import Administrators
 from miniraft.sim.clients.client import Clients
 from miniraft.sim.clients.leases import LeaseChecker, LeaseClients
@@ -29,6 +30,7 @@ from miniraft.sim.faults.half_broken import HalfBroken
 from miniraft.sim.faults.operators import Operators
 from miniraft.sim.faults.random_faults import Faults
 from miniraft.sim.faults.statefulset import StatefulSet
+from miniraft.sim.faults.wrong_data import WrongData
 from miniraft.sim.options import Overrides, generate_options
 from miniraft.sim.settling import BareMajority, LeaderLoss, Settling
 from miniraft.sim.world import Scheduler, Trace, Violation, World
@@ -69,6 +71,7 @@ class Simulation:
         self.raft.on_committed.append(self.leases.follow)
         self.watches = WatchChecker(self.model)
         self.locks = LockChecker(self.model)
+        self.verdicts = VerdictChecker(self.world, self.membership)
         self.is_blocked = False  # see `quorums.is_blocked`
         # Clients and faults
         self.clients = Clients(self.world, self._random("clients"), self.answers)
@@ -76,9 +79,10 @@ class Simulation:
         self.watch_clients = WatchClients(self.clients, self.watches)
         self.operators = Operators(self.clients, self.membership)
         self.faults = Faults(self.world, self._random("faults"), self.clients, self.operators)
+        self.wrong_data = WrongData(self, self._random("wrong data"))
         members = MembershipChecker(self.membership, self.raft)
         self.world.observers += [self.raft, MessageRules(), members, self.access, self.leases, self.clients]
-        self.world.observers += [self.replicas, self.answers]
+        self.world.observers += [self.replicas, self.answers, self.verdicts]
 
     def _random(self, purpose: str) -> Random:
         return Random(f"{self.seed} {purpose}")
@@ -122,11 +126,17 @@ class Simulation:
         aimed = AimedFaults(self.world, self._random("aimed faults"), self.faults)
         self.operators.before_change = aimed.before_change
         aimed.start()
+        if self.options.wrong_data:
+            self.wrong_data.start()
 
     def settle(self) -> None:
         """Ends the faults, then runs the liveness phase and the final checks. Raises Violation."""
         self.faults.heal()
         self.clients.is_stopping = True
+        if self.options.wrong_data and not self.wrong_data.recover():
+            self.is_blocked = True
+            self._check_end()
+            return
         if self.pods is not None:
             self.pods.settle()
             if self.pods.is_stuck:
@@ -135,6 +145,9 @@ class Simulation:
         BareMajority(self).run()
         settling = Settling(self)
         settling.run()
+        if self.options.wrong_data:
+            self.wrong_data.strike_healthy_cluster()
+            settling.run()
         for _ in range(self.options.half_broken_rounds):
             HalfBroken(self).run()
             settling.run()
@@ -214,6 +227,10 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
     if (pods := simulation.pods) is not None:
         healed = "".join(f" {count} {fault}," for fault, count in sorted(pods.counts.items()))
         healed += " cannot heal," if pods.is_stuck else ""
+    if options.wrong_data:
+        healed += f" {simulation.wrong_data.count} silent changes,"
+        healed += f" {simulation.verdicts.defeat_count} members stopped for their data,"
+        healed += " cannot recover," if simulation.is_blocked else ""
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"
@@ -237,4 +254,6 @@ def replay_command(seed: int, overrides: Overrides = Overrides()) -> str:  # noq
         flags.append("--self-heal")
     if overrides.auto_defragment:
         flags.append("--auto-defragment")
+    if overrides.wrong_data:
+        flags.append("--wrong-data")
     return " ".join(["python -m miniraft.sim", *flags, "--trace"])

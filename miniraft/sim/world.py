@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from miniraft.member.effects import Effects
+    from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
     from miniraft.member.member import Member
     from miniraft.pb.log_pb2 import ConfigChange
     from miniraft.raft.message import Message
@@ -104,6 +105,9 @@ class Observer:
     def change_accepted(self, server: SimServer, change: ConfigChange) -> None:
         """Called when a membership change has passed the server's checks and is about to be proposed."""
 
+    def defeated(self, server: SimServer, verdict: DataDiffers | DataDisputed) -> None:
+        """Called when a corruption check is about to stop the server's member."""
+
     def crashed(self, server: SimServer) -> None:
         """Called when the server's process has ended, and its pending requests are lost."""
 
@@ -126,6 +130,7 @@ class World:
     names: dict[int, str] = field(default_factory=dict)  # by member id
     all_servers: dict[int, SimServer] = field(default_factory=dict)  # by member id, including former ones
     servers: list[SimServer] = field(default_factory=list)  # those in use: the targets of clients and faults
+    have_been_wrong: set[int] = field(default_factory=set)  # member ids: see `faults/wrong_data.py`
 
     @property
     def may_damage_keyspace(self) -> bool:

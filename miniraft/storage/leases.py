@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
+from google_crc32c import value as crc32c
 from sortedcontainers import SortedList
 
 from miniraft.errors import LeaseExists, LeaseNotFound, LeaseTtlTooLarge
@@ -18,11 +19,12 @@ from miniraft.pb.lease_pb2 import Lease as StoredLease
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from miniraft.storage.store import Store
 
 LARGEST_TTL_SECONDS = 9_000_000_000
+_ID_AND_TTL = struct.Struct(">qq")
 _ID = struct.Struct(">q")  # the format of etcd, where negative ids sort after positive ones
 
 
@@ -52,12 +54,16 @@ class Lessor:
         """Reads the leases in the store. Raises StoreDamaged if one is invalid."""
         self._store = store
         self._leases: dict[int, Lease] = {}
+        # The sum of a checksum of each lease's id and TTL, which members compare
+        self.checksum = 0
+        self.on_change: Callable[[int], None] | None = None  # is called with each new `checksum`
         for key, value in store.scan(Bucket.LEASE):
             try:
                 lease = _decode(key, value)
             except ValueError as error:
                 raise store.damaged(str(error)) from error
             self._leases[lease.id] = lease
+            self._count(lease, 1)
 
     def __len__(self) -> int:
         return len(self._leases)
@@ -95,12 +101,14 @@ class Lessor:
             raise LeaseExists
         lease = Lease(lease_id, ttl_seconds)
         self._leases[lease_id] = lease
+        self._count(lease, 1)
         self._write(lease)
         return lease
 
     def remove(self, lease: Lease) -> None:
         """Removes a lease. Its keys must already be deleted."""
         del self._leases[lease.id]
+        self._count(lease, -1)
         self._store.delete(Bucket.LEASE, _ID.pack(lease.id))
 
     def checkpoint(self, lease_id: int, remaining_ttl_seconds: int) -> None:
@@ -109,6 +117,11 @@ class Lessor:
         if lease is not None:
             lease.remaining_ttl_seconds = min(max(remaining_ttl_seconds, 0), lease.ttl_seconds)
             self._write(lease)
+
+    def _count(self, lease: Lease, sign: int) -> None:
+        self.checksum += sign * crc32c(_ID_AND_TTL.pack(lease.id, lease.ttl_seconds))
+        if self.on_change is not None:
+            self.on_change(self.checksum)
 
     def _write(self, lease: Lease) -> None:
         stored = StoredLease(ID=lease.id, TTL=lease.ttl_seconds, RemainingTTL=lease.remaining_ttl_seconds)

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
-from miniraft.member.maintenance import corruption_checks
+from miniraft.member.maintenance import hash_questions
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest
@@ -22,7 +22,7 @@ from tests.support.short_steps import shorten_steps
 @pytest.fixture
 def member(monkeypatch):
     shorten_steps(monkeypatch, SHORT_STEP)
-    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", SHORT_STEP)
+    monkeypatch.setattr(hash_questions, "_STEP_REVISIONS", SHORT_STEP)
     return Filled(FEW)
 
 

@@ -38,7 +38,14 @@ def _variants(line: str, *flags: str) -> tuple[str, ...]:
 TESTERS = (
     Tester(
         "simulator",
-        _variants("-m miniraft.sim --seed {seed} --runs 20", "", "--self-heal", "", "--auto-defragment"),
+        _variants(
+            "-m miniraft.sim --seed {seed} --runs 20",
+            "",
+            "--self-heal",
+            "",
+            "--auto-defragment",
+            "--wrong-data",
+        ),
     ),
     Tester("properties", ("-m pytest -q -m 'hypothesis and not programs' --hypothesis-seed {seed}",)),
     Tester("search", ("-m tests.search --minutes 1 --seed {seed}",)),

@@ -28,12 +28,15 @@ RESTARTED = {
     "the check of compactions",
     "the check of history and certificates",
     "the check of root's password file",
+    "the check of the data after a copy or a request",
     "the check of the data directory",
     "the connection for entries",
     "the link",
     "the measurement of round trips",
     "the reload of the client certificates",
     "the reload of the peer certificates",
+    "the wait for a verdict on the data",
+    "sending the results of corruption checks",
 }
 
 

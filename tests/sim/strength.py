@@ -1,8 +1,8 @@
 """Measures the simulator's strength: prints, for each planted bug, the first default seed that finds it.
 
 A seed finds a bug if its run, with the options that `python -m miniraft.sim` generates for it, reports a
-violation with the bug and none without it. A bug in healing gets `--self-heal`, and one in defragmentation
-`--auto-defragment`. Fails if one is not found.
+violation with the bug and none without it. A bug in healing gets `--self-heal`, one in defragmentation
+`--auto-defragment`, and one in the comparison of data `--wrong-data`. Fails if one is not found.
 """
 
 import argparse
@@ -49,7 +49,11 @@ is_violated_without_a_bug = cache(is_violated)
 
 def finds(bug, seed):
     module = planted_bugs()[bug].__module__
-    overrides = Overrides(self_heal="healing" in module, auto_defragment="defragmentation" in module)
+    overrides = Overrides(
+        self_heal="healing" in module,
+        auto_defragment="defragmentation" in module,
+        wrong_data="comparison" in module,
+    )
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(planted, "search", lambda _texts, _options: None)
         planted_bugs()[bug](monkeypatch)

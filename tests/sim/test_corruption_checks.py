@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from miniraft.member.maintenance import corruption_checks
-from miniraft.sim.options import CALM
+from miniraft.member.maintenance import hash_questions
+from miniraft.sim.options import CALM, Overrides, generate_options
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 from miniraft.storage.store import Bucket
@@ -32,13 +32,22 @@ def test_a_member_with_a_changed_value_is_lost_before_it_serves():
 
 
 def test_a_check_that_blames_an_intact_member_is_a_violation(monkeypatch):
-    async def ask_hash(*arguments):
-        return (await real_ask_hash(*arguments))._replace(hash=0)
+    async def ask_hash(*arguments, **options):
+        answer = await real_ask_hash(*arguments, **options)
+        keys = answer.testimony.keys._replace(hash=0)
+        return answer._replace(testimony=answer.testimony._replace(keys=keys))
 
-    real_ask_hash = corruption_checks.ask_hash
-    monkeypatch.setattr(corruption_checks, "ask_hash", ask_hash)
+    real_ask_hash = hash_questions.ask_hash
+    monkeypatch.setattr(hash_questions, "ask_hash", ask_hash)
     simulation = Simulation(1, OPTIONS)
     simulation.start()
-    with pytest.raises(Violation, match="gives up an intact keyspace"):
+    with pytest.raises(Violation, match="each member finds that it differs"):
         simulation.scheduler.run_until(5_000_000)
     simulation.end()
+
+
+def test_wrong_data_is_repaired_among_other_faults():
+    simulation = Simulation(3, generate_options(3, Overrides(safety_ms=3000, wrong_data=True)))
+    simulation.run()
+    assert simulation.wrong_data.count >= 1
+    assert simulation.verdicts.defeat_count >= 1

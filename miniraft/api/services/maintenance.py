@@ -13,7 +13,7 @@ from miniraft.common.wire import varint
 from miniraft.errors import Code, EtcdError, KnownError, NoLeader, NoOlderVersion, UnknownMethod
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import AlarmChanged
-from miniraft.member.maintenance.corruption_checks import hash_keyspace
+from miniraft.member.maintenance.hash_questions import hash_keyspace
 from miniraft.pb import rpc_pb2 as rpc
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from miniraft.pb.rpc_pb2 import AlarmMember, AlarmRequest, AlarmType
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from miniraft.errors import EtcdError
     from miniraft.member.commands import Command
@@ -38,6 +38,7 @@ class Alarms:
 
     def __init__(self, store: Store) -> None:
         """Loads the active alarms from the store. Raises ValueError if one is malformed."""
+        self.on_change: Callable[[], None] | None = None
         self._keep(_decode(key) for key, _ in store.scan(Bucket.ALARM))
 
     def all(self, alarm: int = 0) -> Sequence[Alarm]:
@@ -83,6 +84,8 @@ class Alarms:
         self.any = bool(self._raised)
         self._no_space = self.has(NOSPACE)
         self._corrupt = self.has(CORRUPT)
+        if self.on_change is not None:
+            self.on_change()
 
 
 def alarm_name(alarm: int) -> str:

@@ -13,7 +13,7 @@ from miniraft.common.procedures import FORCE_THIS
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
-from miniraft.member.maintenance.corruption_checks import UNKNOWN_MEMBER
+from miniraft.member.maintenance.comparison import UNKNOWN_MEMBER
 from miniraft.member.membership.member_list import voters_of
 from miniraft.raft.narration import Narrator
 from miniraft.raft.observation import (

@@ -1,7 +1,7 @@
-"""Runs the corruption checks that the flags ask for, and gives up a keyspace that differs.
+"""Runs the corruption checks that the flags and the peers ask for, and stops a member whose data differs.
 
-`member/maintenance/corruption_checks.py` makes the decisions. The member then starts again with a copy of the
-majority's keyspace, as after any other damage (`replacement.py`).
+`member/maintenance/corruption_checks.py` makes the decisions. If the majority is proven, the member then
+starts again with a copy of its keyspace, as after any other damage (`replacement.py`). Otherwise it exits.
 
 A start goes on as soon as a majority agrees. If too few members answer, it serves about three seconds later,
 and keeps asking. A new cluster and a cluster of one member skip the check. So does a cluster whose last write
@@ -15,13 +15,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from miniraft.common.background import keep_running
-from miniraft.member.maintenance.corruption_checks import DataCheck, DataDiffers, check_periodically
+from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
+from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.server.bridge import run
+from miniraft.server.reporting import log
 from miniraft.server.reporting.slow_start import start_step
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from miniraft.datadir.directory import DataDirectory
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
 
@@ -32,18 +35,29 @@ class Comparisons:
     """The background tasks in which one member compares its data with that of the others."""
 
     def __init__(
-        self, node: Node, config: ServerConfig, own: Callable[[asyncio.Task[None]], None], *, is_new: bool
+        self,
+        node: Node,
+        config: ServerConfig,
+        directory: DataDirectory,
+        own: Callable[[asyncio.Task[None]], None],
+        *,
+        is_new: bool,
     ) -> None:
         """`own` lets a task run until the member stops. `is_new`: this start has created the directory."""
         self._node = node
         self._config = config
+        self._directory = directory
         self._own = own
         self._is_new = is_new
         self._check = DataCheck(node.service)
 
     def start_periodic(self) -> None:
-        """Starts the check of compactions, and that of --corrupt-check-time."""
+        """Starts the work with the peers, the check of compactions, and that of --corrupt-check-time."""
         config, check = self._config, self._check
+        when_due = partial(check.check_when_due, seeks_confirmation=config.feature("InitialCorruptCheck"))
+        self._start("the wait for a verdict on the data", check.wait_for_defeat)
+        self._start("sending the results of corruption checks", check.send_notices)
+        self._start("the check of the data after a copy or a request", when_due)
         if config.corrupt_check_time_seconds:
             self._repeat("the check for corruption", config.corrupt_check_time_seconds, check.compare_data)
         if config.feature("CompactHashCheck"):
@@ -73,5 +87,17 @@ class Comparisons:
                 await run(check())
             except DataDiffers as difference:
                 self._node.give_up_keyspace(difference)
+            except DataDisputed as dispute:
+                self._stop_in_dispute(dispute)
 
         self._own(keep_running(name, work))
+
+    def _stop_in_dispute(self, dispute: DataDisputed) -> None:
+        """Stops the member. If it is started again much later, the leader may overwrite its keyspace."""
+        try:
+            self._directory.keep_disputed_keyspace()
+        except OSError as error:
+            message = "cannot keep the keyspace under a second name"
+            fix = "copy member/snap/db before you start this member again"
+            log.event("warn", message, cause="data-differs", error=str(error), fix=fix)
+        self._node.fail(dispute.advice)

@@ -247,7 +247,7 @@ class RunningServer:
         ports.peer_server.deliver_to(node.transport)
         node.start()
         self._start_background_work(config, node, warnings)
-        comparisons = Comparisons(node, config, self._own, is_new=not started.is_restart)
+        comparisons = Comparisons(node, config, directory, self._own, is_new=not started.is_restart)
         comparisons.start_periodic()
         self._own(run_once(DIRECTORY_CHECK, partial(stop_when_missing, directory, node.fail)))
         self._parts = _Parts(config, ports, node, comparisons)

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from miniraft.member.maintenance.alarms import CORRUPT
 from miniraft.sim.cluster.network import MAX_LATE_DELAY_US
 from miniraft.sim.world import Violation
 
@@ -115,9 +116,9 @@ class LeaseTimeChecker:
         """Whether the cluster has worked undisturbed since the last sample, so that leases must expire.
 
         The leader must be the same, and have applied all entries that it had at that sample. The links must
-        be good, and no member may be paused.
+        be good, and no member may be paused. The alarm CORRUPT suspends expiry.
         """
-        if leader is None or leader.member is None:
+        if leader is None or leader.member is None or leader.member.alarms.has(CORRUPT):
             return False
         raft = leader.member.raft
         term, index = self._last_entry

@@ -46,7 +46,7 @@ class ReplicaChecker(Observer):
             self.check(server, member)
 
     def stored(self, server: SimServer, store: Store, index: int) -> None:
-        if server.is_damaged or not 0 < index <= self._model.last_index:
+        if server.may_differ or not 0 < index <= self._model.last_index:
             return
         revision = self._model.state(index).revision
         if any(store.scan(Bucket.KEY, revision_key(revision + 1))):
@@ -59,7 +59,7 @@ class ReplicaChecker(Observer):
         """Raises Violation if a member's replicated state differs from its store, a peer's or the model's."""
         store = server.persistence.store
         index = server.applied_index
-        if not index or store.is_changing or server.is_damaged or store.holds_damage:
+        if not index or store.is_changing or server.may_differ or store.holds_damage:
             return
         if member.authorization.leases is not member.keyspace.leases:
             raise Violation(f"{server.name} checks permissions against the leases of another keyspace")

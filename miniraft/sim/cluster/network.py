@@ -504,6 +504,7 @@ class Connections:
         for observer in self._world.observers:
             observer.stored(self._server, data, position.index)
         self._server.trace(f"sends {self._world.names[receiver]} a snapshot at entry {position.index}")
+        self._member.provenance.copy_sent(receiver)
         message = replace(message, snapshot=position)
         self._world.network.send_snapshot(self, message, self._urls_of(receiver), data, ended)
 

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from miniraft.storage.memory_store import MemoryCommit
 
 _LARGE_SNAPSHOT_COUNT = 200  # with this snapshot count, existing followers can catch up from the log
+_WRONG_MARK = b"simulatedWrongData"  # in Bucket.META, so that it goes wherever the data goes
 _COMMIT_INTERVAL_US = (50_000, 150_000)
 
 
@@ -221,6 +222,22 @@ class Persistence:
         self.has_flipped_value = self.has_ever_flipped_value = True
         return f"the store at revision {int.from_bytes(place[:8])}"
 
+    @property
+    def has_wrong_data(self) -> bool:
+        """Whether the store is, or is a copy of, one that `faults/wrong_data.py` has changed."""
+        return self._options.wrong_data and self.store.get(Bucket.META, _WRONG_MARK) is not None
+
+    def mark_as_wrong(self) -> None:
+        """Records a change of the store that is not in the log. A crash loses both or neither."""
+        self.store.put(Bucket.META, _WRONG_MARK, b"yes")
+        self._world.have_been_wrong.add(self._server.member_id)
+
+    def commit_and_crash(self) -> None:
+        """Kills the process, after a last commit of the store unless one is running or the disk fails."""
+        with suppress(OSError):
+            self._commit_now()
+        self._server.crash(power_loss=False, reason="to load its changed store")
+
     # The log ----------------------------------------------------------------------------------
     def submit(self, persist: Persist) -> None:
         """Queues a write to the log."""
@@ -309,6 +326,8 @@ class Persistence:
         self.store.close()
         self.store = self._received[snapshot].copy(self.disk.check_space)
         self._received.clear()
+        if self.has_wrong_data:
+            self._world.have_been_wrong.add(self._server.member_id)
 
     # The store --------------------------------------------------------------------------------
     @property

@@ -14,11 +14,12 @@ from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
-from miniraft.errors import Code, KnownError
+from miniraft.errors import Code, KnownError, ServerStopped
 from miniraft.member.backpressure import Backpressure
 from miniraft.member.driver import Driver
 from miniraft.member.host import ASK_SPACE
-from miniraft.member.maintenance.corruption_checks import DataCheck, DataDiffers, check_periodically
+from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
+from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.raft.narration import Narrator
 from miniraft.raft.state import HardState
@@ -72,6 +73,7 @@ class Process(Driver):
     connections: Connections
     api: Context
     defragmenter: SimDefragmenter
+    check: DataCheck
 
     def __init__(self, server: SimServer, world: World) -> None:
         self.random = server.random
@@ -82,7 +84,7 @@ class Process(Driver):
         self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
         self._has_ended = False
         self._defragmenting: InlineTask | None = None
-        self._checking: InlineTask | None = None
+        self._checking: list[InlineTask] = []
         self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
         self._is_drain_scheduled = False
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
@@ -123,10 +125,18 @@ class Process(Driver):
         happen during the comparisons.
         """
         self.is_serving = not self._server.is_damaged
-        self._checking = InlineTask(self._check_data(), self._check_ended)
+        self.check = DataCheck(self.service)
+        when_due = self.check.check_when_due(seeks_confirmation=True)
+        work = (self._check_data(), self.check.wait_for_defeat(), self.check.send_notices(), when_due)
+        self._checking = [InlineTask(each, self._check_ended) for each in work]
+
+    def compare_data(self) -> None:
+        """Starts a check of all data, as --corrupt-check-time does."""
+        if self.member.is_caught_up:
+            self._checking.append(InlineTask(self.check.compare_data(), self._check_ended))
 
     async def _check_data(self) -> None:
-        server, check = self._server, DataCheck(self.service)
+        server, check = self._server, self.check
         while not self.member.is_caught_up:
             await self.sleep(TICK_MS)
         while not await check.compare_data() and server.persistence.has_flipped_value:
@@ -136,19 +146,34 @@ class Process(Driver):
             server.is_damaged = server.persistence.has_flipped_value = False
         await check_periodically(self.service, _COMPACTION_CHECK_MS, check.compare_compaction)
 
-    def _check_ended(self, _result: None, error: BaseException | None) -> None:
-        server = self._server
-        if not isinstance(error, DataDiffers):
+    def _check_ended(self, _result: object, error: BaseException | None) -> None:
+        if isinstance(error, DataDiffers | DataDisputed):
+            self.later(0, partial(self._stop_for_verdict, error))
+        else:
             _raise_error(None, error)
-        elif server.is_damaged:
-            self._world.scheduler.after(0, partial(server.destroy, str(error)))
-        elif not server.persistence.has_ever_flipped_value:  # a compaction also hashes superseded values
-            raise Violation(f"{server.name} gives up an intact keyspace: {error.reason}")
+
+    def _stop_for_verdict(self, verdict: DataDiffers | DataDisputed) -> None:
+        server = self._server
+        if server.is_damaged:
+            server.destroy(str(verdict))
+            return
+        for observer in self._world.observers:
+            observer.defeated(server, verdict)
+        if isinstance(verdict, DataDiffers):
+            server.must_copy_from = verdict.intact_ids
+            server.restart_after_damage(verdict)
+        else:
+            server.crash(power_loss=False, reason=str(verdict))
+
+    def turn_clients_away(self) -> None:
+        """Ends the calls of clients, because the member's data has become wrong."""
+        for call in list(self.api.waiting):
+            call.end(ServerStopped())
 
     def end(self) -> None:
         """Ends the process and all its client calls."""
         self._has_ended = True
-        for task in (self._defragmenting, self._checking):
+        for task in (self._defragmenting, *self._checking):
             if task is not None:
                 task.cancel()
         for call in list(self.api.waiting):
@@ -309,6 +334,8 @@ class Process(Driver):
         """Tells the member and the observers that a leader's snapshot has replaced the log and the store."""
         for observer in self._world.observers:
             observer.installed(self._server, snapshot)
+        if self._server.persistence.has_wrong_data:
+            self.turn_clients_away()
         self.member.snapshot_installed(snapshot, Keyspace(store, self.member.config.thresholds), store)
         self.wake()
 
@@ -347,8 +374,11 @@ class Process(Driver):
     def log(self, level: str, message: str, **fields: Any) -> None:
         if fields.get("cause") == "data-differs":
             servers = self._world.all_servers.values()
-            if not any(server.persistence.has_ever_flipped_value for server in servers):
+            has_flipped = any(server.persistence.has_ever_flipped_value for server in servers)
+            if not (has_flipped or self._world.have_been_wrong):
                 raise Violation(f"{self._server.name} finds a difference in intact data: {fields}")
+        if fields.get("cause") == "unexpected-error":
+            raise Violation(f"{self._server.name}: {message}: {fields}")
         if level in ("warn", "error"):
             self._server.trace(f"{message}: {fields}")
 

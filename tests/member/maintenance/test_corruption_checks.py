@@ -10,10 +10,14 @@ import pytest
 
 from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import Compacted
-from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.corruption_checks import DataCheck, answer_hash, hash_keyspace
+from miniraft.member.maintenance import hash_questions
+from miniraft.member.maintenance.corruption_checks import DataCheck
+from miniraft.member.maintenance.findings import Findings
+from miniraft.member.maintenance.hash_questions import answer_hash, hash_keyspace
+from miniraft.member.maintenance.witnesses import Provenance
 from miniraft.member.service import Service
 from miniraft.pb.peer_pb2 import HashAnswer
+from miniraft.storage.memory_store import MemoryStore
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 
 CHECKS = {
@@ -53,9 +57,13 @@ class Follower:
             cluster=SimpleNamespace(
                 members=lambda: [SimpleNamespace(id=member_id, is_learner=False) for member_id in range(1, 4)]
             ),
-            alarms=SimpleNamespace(is_raised=lambda *_: False),
+            alarms=SimpleNamespace(is_raised=lambda *_: False, all=tuple),
+            authorization=SimpleNamespace(version=(1, False), after_each_change=[]),
+            store=MemoryStore(),
+            provenance=Provenance(member_id, is_new=True),
             metrics=SimpleNamespace(clock=int, hash_seconds=SimpleNamespace(observe=int)),
         )
+        self.findings = Findings(self.member)
         self.turns = SimpleNamespace(next=cluster.later)
         self.host = SimpleNamespace(
             call_peer=cluster.call,
@@ -140,7 +148,7 @@ def test_a_hash_for_a_peer_is_the_same_but_takes_shorter_steps(count, value_byte
 
 
 def test_the_peers_hash_at_the_same_time_as_a_member_with_much_data(monkeypatch):
-    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
+    monkeypatch.setattr(hash_questions, "_STEP_REVISIONS", 2)
     cluster = ComparingMembers(0)
     cluster.log = []
     finished = []
@@ -179,7 +187,7 @@ def test_while_clients_write_each_peer_hashes_only_once():
 
 @pytest.mark.parametrize("name", CHECKS)
 def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
-    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
+    monkeypatch.setattr(hash_questions, "_STEP_REVISIONS", 2)
     compared = 0
     for seed in range(20):
         cluster = ComparingMembers(seed)
@@ -187,6 +195,7 @@ def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
             cluster.advance()
             result, error = cluster.run(CHECKS[name](cluster.random.choice([*cluster.members.values()])))
             assert error is None, f"seed {seed}"
+            assert not any(node.findings.unsent for node in cluster.members.values()), f"seed {seed}"
             compared += result is True
     assert compared or name != "all data"
 

@@ -18,7 +18,7 @@ from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
-from miniraft.member.maintenance.corruption_checks import hash_keyspace
+from miniraft.member.maintenance.hash_questions import hash_keyspace
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.server.server import StartError, start_server
 from tests.server.keyspace.lagging_follower import SMALL, make_follower_lag

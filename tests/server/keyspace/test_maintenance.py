@@ -8,8 +8,8 @@ import pytest
 
 from miniraft.common.tasks import InlineFuture
 from miniraft.member.commands import RequestKind
-from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.corruption_checks import (
+from miniraft.member.maintenance import hash_questions
+from miniraft.member.maintenance.hash_questions import (
     answer_hash,
     ask_hash,
     hash_keyspace,
@@ -101,7 +101,7 @@ def test_defragmentation_runs_at_startup_above_the_threshold(tmp_path):
 
 
 def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, monkeypatch):
-    monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 5)
+    monkeypatch.setattr(hash_questions, "_STEP_REVISIONS", 5)
 
     async def scenario():
         server = await start_server(single_config(tmp_path))
@@ -163,7 +163,7 @@ def test_a_peer_answers_with_its_hash_unless_it_lacks_the_revision(tmp_path):
             await put(cluster.servers["m1"], "k", "v")
             await eventually(lambda: peer.revision == asker.revision)
             theirs = await as_asyncio(ask_hash(asker, peer.member.member_id, 0))
-            assert theirs == await as_asyncio(hash_keyspace(asker, 0))
+            assert theirs.testimony.keys == await as_asyncio(hash_keyspace(asker, 0))
             too_new = HashQuestion(revision=999, committed_index=999).SerializeToString()
             refusal = HashAnswer.FromString(await as_asyncio(answer_hash(peer, too_new)))
             assert "future revision" in refusal.error

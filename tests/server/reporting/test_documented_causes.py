@@ -182,12 +182,9 @@ def test_a_member_whose_data_differs_replaces_it_and_forgets_the_old(processes, 
         ((place, pair),) = store.scan(Bucket.KEY)
         store.put(Bucket.KEY, place, pair.replace(b"right", b"wrong"))
         store.commit_now()
+    count = plant(odd, COUNTING_MEMBERS)
     odd.start(initial_cluster(*members), "new", "--feature-gates=InitialCorruptCheck=false")
     wait_for({"data-differs"}, *intact)
-
-    odd.kill()
-    count = plant(odd, COUNTING_MEMBERS)
-    odd.start(initial_cluster(*members))
     wait_for(causes, *members)
 
     def count_after_replacement():

@@ -1,6 +1,9 @@
 """With default flags, a real member whose data differs stops serving it, and the others go on."""
 
 import asyncio
+import time
+from contextlib import closing
+from urllib.request import urlopen
 
 import pytest
 
@@ -9,9 +12,9 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.layout import keyspace_file
 from miniraft.errors import CorruptCluster
 from miniraft.member.commands import RequestKind
-from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.corruption_checks import DataDiffers
-from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest, PutResponse
+from miniraft.member.maintenance import comparison, corruption_checks
+from miniraft.member.maintenance.findings import DataDiffers
+from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmResponse, CompactionRequest, PutRequest, PutResponse
 from miniraft.server.config.values import DEFAULT_FEATURES
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.start.run import ReplaceKeyspace, RunningServer, StartError
@@ -23,6 +26,8 @@ from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually, retry_until, run_with_timeout
 
 pytestmark = pytest.mark.real_time
+
+RIGHT = {b"k": b"the right value"}
 
 
 async def diverge(cluster, name):
@@ -114,7 +119,7 @@ def test_two_members_that_differ_both_run_under_the_alarm(tmp_path, monkeypatch)
             await eventually(lambda: not cluster.servers["m2"].node.member.alarms.any, "the alarm's end")
             assert get(cluster.servers["m2"], "k") == "v"
 
-    monkeypatch.setattr(corruption_checks, "_ALARM_PATIENCE_MS", 50)
+    monkeypatch.setattr(comparison, "_ALARM_PATIENCE_MS", 50)
     run_with_timeout(scenario())
 
 
@@ -127,25 +132,104 @@ def test_a_new_cluster_does_not_wait_for_a_comparison(tmp_path, monkeypatch):
     run_with_timeout(scenario())
 
 
+def test_a_snapshot_of_the_wrong_leader_does_not_outvote_the_right_member(tmp_path, monkeypatch):
+    async def scenario():
+        flags = {"snapshot_count": 10, "snapshot_catchup_entries": 1}
+        async with TestCluster(tmp_path, unsafe_no_fsync=True, **flags) as cluster:
+            wrong = await cluster.wait_for_leader()
+            right, copy = cluster.followers()
+            await diverge(cluster, wrong)
+            await cluster.stop(copy)
+            leader = cluster.servers[wrong]
+            behind_index = leader.node.member.raft.last_index + 1
+            while leader.node.member.raft.first_index <= behind_index:
+                await put(leader, "later", "v")
+            await cluster.start(copy)
+            await eventually(lambda: cluster.servers[right].node.member.alarms.any, "the alarm")
+            assert [get(cluster.servers[name], "k") for name in (right, copy)] == ["v", "w"]
+            assert not cluster.servers[right].node.stopped.done()
+
+    monkeypatch.setattr(comparison, "_ALARM_PATIENCE_MS", 50)
+    run_with_timeout(scenario())
+
+
+def start_all(members):
+    for member in members:
+        member.start(initial_cluster(*members))
+
+
+def stop(member):
+    member.process.terminate()
+    member.process.wait(PATIENCE_SECONDS)
+
+
+def three_with_the_right_value(processes):
+    members = [processes.new(f"m{number}") for number in (1, 2, 3)]
+    start_all(members)
+    members[-1].call("KV/Put", PutRequest(key=b"k", value=b"the right value"), PutResponse)
+    for member in members:
+        assert member.keys() == RIGHT
+    return members
+
+
+def spoil(member, word):
+    with closing(LmdbStore(keyspace_file(member.data))) as store:
+        ((place, pair),) = store.scan(Bucket.KEY)
+        store.put(Bucket.KEY, place, pair.replace(b"right", word))
+        store.commit_now()
+
+
+def replaced_at(member):
+    with urlopen(f"http://{member.client}/metrics", timeout=PATIENCE_SECONDS) as page:
+        lines = page.read().decode().splitlines()
+    (line,) = [line for line in lines if line.startswith("miniraft_keyspace_replaced_time_seconds ")]
+    return float(line.split()[1])
+
+
+def alarms(member):
+    return member.call("Maintenance/Alarm", AlarmRequest(), AlarmResponse).alarms
+
+
 @pytest.mark.slow
 def test_a_process_replaces_a_keyspace_that_differs_and_keeps_the_old_file(tmp_path):
     with Processes(tmp_path) as processes:
-        *_, odd = members = [processes.new(f"m{number}") for number in (1, 2, 3)]
-        for member in members:
-            member.start(initial_cluster(*members))
-        odd.call("KV/Put", PutRequest(key=b"k", value=b"the right value"), PutResponse)
-        for member in members:
-            assert member.keys() == {b"k": b"the right value"}
-        odd.process.terminate()
-        odd.process.wait(PATIENCE_SECONDS)
-        store = LmdbStore(keyspace_file(odd.data))
-        ((place, pair),) = store.scan(Bucket.KEY)
-        store.put(Bucket.KEY, place, pair.replace(b"right", b"wrong"))
-        store.commit_now()
-        store.close()
-
+        *_, odd = members = three_with_the_right_value(processes)
+        stop(odd)
+        spoil(odd, b"wrong")
+        began = time.time()
         odd.start(initial_cluster(*members))
-        assert retry_until(lambda: odd.keys(serializable=True), odd.log) == {b"k": b"the right value"}
+        assert retry_until(lambda: odd.keys(serializable=True), odd.log) == RIGHT
         assert b"the wrong value" in (odd.data / "member/snap/db.differing").read_bytes()
         assert [member.process.poll() for member in members] == [None] * 3
+        assert [replaced_at(member) >= began for member in members] == [False, False, True]
         odd.call("KV/Put", PutRequest(key=b"later"), PutResponse)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", [(b"wrong", b"wrong"), (b"wrong", b"other")], ids=["stopped", "alarm"])
+def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path, words):
+    with Processes(tmp_path) as processes:
+        right, *wrong = members = three_with_the_right_value(processes)
+        for member in members:
+            stop(member)
+        for member, word in zip(wrong, words, strict=True):
+            spoil(member, word)
+        start_all(members)
+        if words[0] == words[1]:
+            assert right.process.wait(PATIENCE_SECONDS) == 1
+            assert "monitoring.md#if-no-majority-agrees" in right.log()
+            assert b"the right value" in (right.data / "member/snap/db.differing").read_bytes()
+        else:
+            retry_until(lambda: alarms(right), right.log)
+
+        for member in wrong:
+            stop(member)
+        for member in wrong:
+            keyspace_file(member.data).rename(tmp_path / f"{member.name}.db")
+        for member in members:
+            if member.process.poll() is not None:
+                member.start(initial_cluster(*members))
+        retry_until(lambda: not alarms(right), right.log)
+        for member in members:
+            assert retry_until(member.keys, member.log) == RIGHT
+        right.call("KV/Put", PutRequest(key=b"later"), PutResponse)
