@@ -21,7 +21,7 @@ RESTORE_FLAGS = (
         "http://localhost:2380",
     ),
     switch("skip-hash-check", "accept a file without a hash; a member's own file may lack its last writes"),
-    unsigned("bump-revision", "add this to the revision instead of an automatic amount; 0 keeps the history"),
+    unsigned("bump-revision", "raise the revision by at least this much; 0 keeps it, and the history"),
     switch("mark-compacted", "mark the bumped revision as compacted (goes with --bump-revision)"),
     unsigned("initial-memory-map-size", "accepted for compatibility, without effect"),
 )

@@ -7,6 +7,11 @@ _EPOCH_SECONDS = 1_735_689_600  # 2025-01-01
 _REVISIONS_PER_SECOND = 100_000  # more than a cluster writes, so that its revision never overtakes the clock
 
 
+def term_at(unix_seconds: float) -> int:
+    """Returns a time, counted in terms. No cluster keeps up an election every second."""
+    return int(unix_seconds - _EPOCH_SECONDS)
+
+
 def revision_at(unix_seconds: float) -> int:
     """Returns a time, counted in revisions."""
     return int((unix_seconds - _EPOCH_SECONDS) * _REVISIONS_PER_SECOND)

@@ -211,6 +211,15 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
         _become_candidate(raft)
 
 
+def campaign_in(raft: Raft, term: int) -> None:
+    """Lets a leader skip to `term`, as if it had lost the elections in between, and transfer to itself.
+
+    Our addition, for a restored cluster. Terms need not be consecutive, so every rule of Raft still holds.
+    """
+    become_follower(raft, term - 1, NO_MEMBER, "raising the term")
+    campaign(raft, transfer=True)
+
+
 def handle_timeout_now(raft: Raft, message: TimeoutNow) -> None:
     """Campaigns at once, because the leader is transferring leadership to this member (thesis 3.10)."""
     if raft.leader in (NO_MEMBER, message.sender) and raft.recovery is None and may_campaign(raft):

@@ -97,7 +97,7 @@ def test_a_restore(member, flags):
 
 
 def test_a_client_with_a_password_follows_a_restore(member, monkeypatch):
-    """Its token names an index that the new log has not reached, and for which the member waits."""
+    """Its token names an index that the new log has not reached."""
     monkeypatch.setattr("miniraft.client.watches.watch._CREATION_TIMEOUT_SECONDS", 1.0)
     admin = member.client
     admin.put("level", "backup")

@@ -8,7 +8,11 @@ first leader then commits an entry that sets the revision and compacts all earli
 applied that entry, it serves no client. A member that joins meanwhile gets the mark with its snapshot.
 
 The new revision comes from the leader's clock, because nothing in a backup can tell how often it has been
-restored before. Adding a fixed amount would give two restores of one backup the same revisions.
+restored before. Adding a fixed amount would give two restores of one backup the same revisions. So a
+leader whose clock has not been set waits, unless the restore was given an amount, which is a minimum.
+
+A restored cluster keeps its id, and clients such as Patroni reject a member whose term has gone back. So its
+leader first takes a term from the clock too.
 
 A forced start bumps nothing if the member was already the only one, unless a peer has told it that its data
 directory is stale.
@@ -18,7 +22,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.revision_clock import MIN_BUMP, revision_at
+from miniraft.common.revision_clock import MIN_BUMP, revision_at, term_at
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import NUMBER, load_number
 from miniraft.pb.log_pb2 import BumpRevision
@@ -35,6 +39,9 @@ _MARK_KEY = b"bumpRevisionAfter"  # in Bucket.META
 # writes, and for bumps without a usable clock.
 _MAX_BY_CLOCK = 9 * 10**13
 _AMOUNT_SPREAD = 10**11  # the clock passes through this many revisions in 11 days
+_MAX_BY_AMOUNT = 1 << 62  # --bump-revision may have gone further, close to the highest revision
+_ELECTION_SECONDS = 60  # a term that is this close to the clock has just been taken from it
+_LOG_INTERVAL_MS = 30_000
 
 
 class Bump(NamedTuple):
@@ -57,7 +64,8 @@ def choose_bump(revision: int, unix_seconds: float) -> Bump:
     by_clock = revision_at(unix_seconds)
     if max(revision, MIN_BUMP) < by_clock <= _MAX_BY_CLOCK:
         return Bump(by_clock, is_by_clock=True)
-    return Bump(revision + MIN_BUMP + by_clock % _AMOUNT_SPREAD, is_by_clock=False)
+    by_amount = min(revision + MIN_BUMP + by_clock % _AMOUNT_SPREAD, _MAX_BY_AMOUNT)
+    return Bump(max(by_amount, revision + 1), is_by_clock=False)
 
 
 def mark_for_bump(store: Store, after_index: int = 0) -> None:
@@ -96,19 +104,41 @@ class BumpProposer:
         self._member = member
         self._host = host
         self._proposed_in_term = 0
+        self._log_at_ms = 0
 
     def tick(self) -> None:
         """Appends the entry to the log if the bump is due, and no earlier entry can still make it."""
         member, raft = self._member, self._member.raft
         # Once a leader has applied an entry of its own term, it has applied all those of earlier leaders.
         is_up_to_date = member.is_bump_due and member.applied_snapshot.term == raft.term
-        if not is_up_to_date or self._proposed_in_term == raft.term:
+        if not is_up_to_date or raft.leader != member.member_id or self._proposed_in_term == raft.term:
             return
-        bump = choose_bump(member.keyspace.revision, self._host.unix_seconds())
+        now, keyspace = self._host.unix_seconds(), member.keyspace
+        # An amount leaves the same trace as a bump of the backup's own cluster that no write has followed.
+        has_amount = keyspace.is_compacted_by_bump and keyspace.compact_revision == keyspace.revision
+        if revision_at(now) < 0 and not has_amount:
+            self._log_wait()
+            return
+        is_restored = not load_number(member.store, Bucket.META, _MARK_KEY)
+        if is_restored and raft.term < term_at(now) - _ELECTION_SECONDS and revision_at(now) <= _MAX_BY_CLOCK:
+            raft.campaign_in(term_at(now))
+            return
+        bump = choose_bump(keyspace.revision, now)
         request = BumpRevision(revision=bump.revision).SerializeToString()
         if member.requests.writes.append_own(raft, RequestKind.BUMP_REVISION, request, raft.term):
             self._proposed_in_term = raft.term
             self._log(bump)
+
+    def _log_wait(self) -> None:
+        if self._host.now_ms() >= self._log_at_ms:
+            self._log_at_ms = self._host.now_ms() + _LOG_INTERVAL_MS
+            self._host.log(
+                "warn",
+                "waiting for this machine's clock to be set: the new revision cannot come from before 2025",
+                cause="clock-not-set",
+                fix="set the clock, or stop this member until another one leads. Without any right clock, "
+                "restore with --bump-revision and --mark-compacted",
+            )
 
     def _log(self, bump: Bump) -> None:
         revisions = {"old_revision": self._member.keyspace.revision, "new_revision": bump.revision}

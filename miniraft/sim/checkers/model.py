@@ -77,6 +77,7 @@ class Model:
 
     def __init__(self) -> None:
         self.compactions: list[int] = []
+        self._bumped_to: int | None = None  # the revision of the last bump
         self.leases: dict[int, set[bytes]] = {}  # lease id -> attached keys
         self._state = State(1, 0, Users(), ())
         self._states = [self._state] * (FIRST_INDEX + 1)  # by index
@@ -112,6 +113,7 @@ class Model:
         """Follows the jump of the revision after a forced new cluster, which compacts all history."""
         revision = max(revision, self.revision + 1)
         self.compactions.append(revision)
+        self._bumped_to = revision
         self._state = self._state._replace(revision=revision, compacted=revision)
 
     def _apply(self, kind: int, request: Any, proposal: ProposalHeader) -> tuple[Message | None, str]:
@@ -335,6 +337,8 @@ class Model:
 
     def _compact(self, request: rpc.CompactionRequest) -> None:
         if request.revision <= self._state.compacted:
+            if self._state.compacted == self._bumped_to:
+                return
             raise Compacted
         _check_revision(request.revision, self.revision, 0)
         self.compactions.append(request.revision)

@@ -53,7 +53,7 @@ _MAX_WATCH_MESSAGES = (1, 2, 16, None)  # queue limit of a stream; low limits pr
 _THREAD_US = (1_000, 100_000)  # duration of a job in a thread
 _PROGRESS_INTERVAL_MS = 300
 _COMPACTION_CHECK_MS = 2000
-_FIRST_UNIX_SECONDS = 1_700_000_000
+_FIRST_UNIX_SECONDS = 1_800_000_000
 
 
 class _NoFiles(KnownError):

@@ -6,6 +6,7 @@ import threading
 import bcrypt
 import pytest
 
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import EtcdError
 from miniraft.member.auth import credentials as module
 from miniraft.member.auth.authorization import Authorization
@@ -26,13 +27,15 @@ NO_TOKENS = CredentialSettings(issues_tokens=False, bcrypt_cost=4)
 
 
 class FakeMember:
-    """Credentials over an authorization that has applied up to `index`."""
+    """Credentials over an authorization that has applied up to `index`, and never knows if it is current."""
 
     def __init__(self, settings=None):
         self.index = 10
         self.authorization = Authorization(DictStore(), 60_000)
         settings = settings or CredentialSettings(bcrypt_cost=4, index_wait_ms=200)
-        self.credentials = Credentials(settings, self.authorization, lambda: self.index, LoopHost())
+        self.credentials = Credentials(
+            settings, self.authorization, lambda: self.index, InlineFuture, LoopHost()
+        )
 
 
 @pytest.fixture
@@ -99,9 +102,19 @@ def test_a_member_waits_for_a_login_that_it_knows_to_be_committed_but_has_not_ap
     assert identified.result().username == "ann"
 
 
-def test_waiting_for_the_entry_of_a_token_times_out():
-    cluster = DrivenCluster(1)
-    identified = cluster.run(cluster.nodes[0].service.credentials.identify(b"letters.99999"))
+@pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
+def test_a_current_member_refuses_a_token_from_before_a_restore_without_waiting_for_its_index(number):
+    cluster = DrivenCluster()
+    identified = cluster.run(cluster.nodes[number].service.credentials.identify(b"letters.99999"))
+    cluster.tick(2)
+    with pytest.raises(EtcdError, match="etcdserver: invalid auth token"):
+        identified.result()
+
+
+def test_a_member_that_is_cut_off_waits_for_the_entry_of_a_token_until_the_timeout():
+    cluster = DrivenCluster()
+    cluster.lose = lambda _message: True
+    identified = cluster.run(cluster.nodes[1].service.credentials.identify(b"letters.99999"))
     cluster.tick(TICKS_TO_TIMEOUT - 1)
     assert not identified.is_done
     cluster.tick()

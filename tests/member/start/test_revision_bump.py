@@ -5,13 +5,14 @@ from random import Random
 
 import pytest
 
+from miniraft.common.revision_clock import term_at
 from miniraft.errors import Compacted
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal, split_proposal
 from miniraft.member.start.bootstrap import plan_new_cluster, seed_store
 from miniraft.member.start.revision_bump import choose_bump, is_marked_for_bump, mark_for_bump
 from miniraft.pb.log_pb2 import BumpRevision
-from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
+from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
@@ -73,6 +74,21 @@ def test_a_keyspace_that_has_skipped_revisions_equals_one_that_is_loaded_afterwa
         assert keyspace.hash_kv(0) == loaded.hash_kv(0)
 
 
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_a_compaction_fails_only_if_a_client_has_compacted_that_revision(is_loaded):
+    store = MemoryStore()
+    keyspace = Keyspace(store)
+    keyspace.skip_to(1000)
+    keyspace = Keyspace(store) if is_loaded else keyspace
+    keyspace.put(PutRequest(key=b"k"))
+    for revision in (980, 1000):
+        assert keyspace.compact(CompactionRequest(revision=revision)).revision == 1001
+    assert keyspace.compact_revision == 1000
+    keyspace.compact(CompactionRequest(revision=1001))
+    with pytest.raises(Compacted):
+        keyspace.compact(CompactionRequest(revision=1000))
+
+
 # The cluster ----------------------------------------------------------------------------------
 @pytest.fixture
 def cluster(monkeypatch):
@@ -115,6 +131,7 @@ def test_no_member_serves_before_it_has_applied_the_leaders_bump(cluster):
 @pytest.mark.parametrize("is_replicated", [False, True])
 def test_the_log_gets_one_bump_if_the_first_leader_fails_before_it_is_committed(cluster, is_replicated):
     first, second, third = cluster.nodes
+    cluster.tick()  # it takes its term from the clock
     cluster.lose = entries_for(third) if is_replicated else entries_for(second, third)
     second.hold_log = True
     cluster.tick(3)
@@ -132,8 +149,36 @@ def test_the_log_gets_one_bump_if_the_first_leader_fails_before_it_is_committed(
     assert revision > 10**9
 
 
-def test_a_leader_warns_of_a_clock_that_is_wrong(cluster, monkeypatch):
-    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: 0)
+def test_the_term_of_a_restored_cluster_comes_from_the_clock(cluster):
+    cluster.tick(5)
+    assert {node.member.raft.term for node in cluster.nodes} == {term_at(NOW)}
+    assert all(node.member.is_caught_up for node in cluster.nodes)
+
+
+def test_a_leader_waits_until_its_clock_has_been_set(cluster, monkeypatch):
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: 100)
+    cluster.tick(20)
+    assert not any(node.member.is_caught_up for node in cluster.nodes)
+    assert [node.driver.warnings for node in cluster.nodes] == [["clock-not-set"], [], []]
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: NOW)
+    cluster.tick(5)
+    assert {node.member.keyspace.revision for node in cluster.nodes} == {choose_bump(1, NOW).revision}
+
+
+@pytest.mark.parametrize(("clock", "amount"), [(100, 1000), (NOW, 1000), (NOW, 10**15), (NOW, 2**63 - 100)])
+def test_the_amount_of_a_restore_is_a_minimum_and_needs_no_clock(cluster, monkeypatch, clock, amount):
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: clock)
+    for node in cluster.nodes:
+        node.member.keyspace.skip_to(amount)
+    cluster.tick(5)
+    assert all(node.member.is_caught_up for node in cluster.nodes)
+    (revision,) = {node.member.keyspace.revision for node in cluster.nodes}
+    assert amount < revision < 2**63
+    assert revision >= choose_bump(1, clock).revision
+
+
+def test_a_leader_warns_of_a_clock_that_is_far_ahead(cluster, monkeypatch):
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: NOW + 100 * YEAR)
     cluster.tick(3)
     assert cluster.nodes[0].driver.warnings == ["doubtful-setting"]
     assert cluster.nodes[0].member.keyspace.revision > 10**9

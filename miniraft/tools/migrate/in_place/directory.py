@@ -22,8 +22,6 @@ from miniraft.etcd_files.bolt.pages import BoltError
 from miniraft.etcd_files.snapshot.contents import SnapshotError
 from miniraft.etcd_files.snapshot.importing import Import
 from miniraft.member.position import store_config, store_position
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
-from miniraft.storage.store import Bucket
 from miniraft.tools.migrate.in_place import MigrationError
 from miniraft.tools.migrate.in_place.conversion import convert
 from miniraft.tools.migrate.in_place.obstacles import check_movable, check_quota
@@ -35,7 +33,6 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.etcd_files.log.entries import ApplySettings
     from miniraft.etcd_files.snapshot.contents import Contents
-    from miniraft.storage.store import Store
     from miniraft.tools.migrate.in_place.conversion import Conversion
 
 _ORIGINAL_NAME = "member.etcd"
@@ -115,17 +112,6 @@ def _unused_name(*directories: Path) -> str:
     return next(name for name in names if not any((directory / name).exists() for directory in directories))
 
 
-def _was_bumped(store: Store) -> bool:
-    """Whether etcdutl has restored this keyspace with --bump-revision and --mark-compacted.
-
-    It then has an empty pair at the revision of a compaction that no member has carried out yet.
-    """
-    scheduled = store.get(Bucket.META, SCHEDULED_COMPACTION_KEY)
-    if scheduled is None or scheduled == store.get(Bucket.META, FINISHED_COMPACTION_KEY):
-        return False
-    return store.get(Bucket.KEY, scheduled) == b""
-
-
 def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: OnProgress) -> int:
     """Writes the new keyspace and log into `directory`. Returns the size of the keyspace in bytes."""
     log, position = conversion.log, conversion.position
@@ -134,8 +120,7 @@ def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents,
         if position.index:
             store.load(Import(keyspace, progress).runs())
             if conversion.is_restored:
-                if not _was_bumped(store):
-                    directory.require_bump(store)
+                directory.require_bump(store)  # etcdutl's --bump-revision is only a minimum
                 identity = restored_identity(store)
             conversion.membership.write(store)
             store_config(store, position.config)

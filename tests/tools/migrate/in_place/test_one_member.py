@@ -206,13 +206,9 @@ def test_a_directory_that_etcdutl_restored(member, version, flags, tmp_path):
     )
     expected = served_by_etcd_from_a_copy(member, version)
     served = miniraft(member).served()
-    if not flags:  # unlike etcd, miniraft then bumps the revision itself, and compacts the history
-        assert served["hash"][1] == served["revision"] > expected["revision"] + 10**9
-        expected |= {
-            "revision": served["revision"],
-            "hash": served["hash"],
-            "earliest pairs": expected["pairs"],
-        }
+    # Unlike etcd, miniraft bumps the revision itself, beyond any amount, and compacts the history.
+    assert served["hash"][1] == served["revision"] > expected["revision"] + 10**9
+    expected |= {"revision": served["revision"], "hash": served["hash"], "earliest pairs": expected["pairs"]}
     assert served == expected
     assert Session(member).put(b"more") == expected["revision"] + 1
 

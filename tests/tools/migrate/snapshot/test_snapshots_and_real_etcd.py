@@ -3,11 +3,13 @@
 import hashlib
 import json
 import shutil
+import time
 from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
 
+from miniraft.common.revision_clock import revision_at
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.etcd_files.snapshot.contents import BoltContents, open_contents, value_of
 from miniraft.member.membership.member_list import decode_member
@@ -184,20 +186,18 @@ def test_etcdutl_refuses_a_truncated_export(exported, tmp_path, missing_bytes, m
     assert message in last_error(result.stderr)
 
 
-def test_bump_revision_matches_etcdutl(recorded, tmp_path):
+def test_bump_revision_is_exact_on_etcd_and_a_minimum_here(recorded, tmp_path):
     flags = ("--bump-revision", "1000000", "--mark-compacted")
     for run, directory in ((etcdutl, tmp_path / "theirs"), (etcdutl_py, tmp_path / "ours")):
         result = run("snapshot", "restore", recorded.path, "--data-dir", directory / "data", *flags)
         assert result.returncode == 0, result.stderr
     bumped = recorded.revision + 1_000_000
-    answers = []
     with running_etcd(tmp_path / "theirs") as address, client_of(address) as client:
-        answers.append((client.revision(), client.everything(), client.hash()))
+        assert (client.revision(), client.everything()) == (bumped, recorded.pairs)
+    by_clock = revision_at(time.time())
     with serving_miniraft(tmp_path / "ours") as client:
-        answers.append((client.revision(), client.everything(), client.hash()))
-    assert answers[0] == answers[1]
-    assert answers[0][0] == bumped
-    assert answers[0][1] == recorded.pairs
+        assert client.revision() >= by_clock > bumped
+        assert client.everything() == recorded.pairs
 
 
 def test_hash_errors_match_etcdutl(recorded, tmp_path):
