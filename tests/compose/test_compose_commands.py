@@ -17,7 +17,7 @@ from miniraft.client.transport import sockets
 from miniraft.compose import health, size
 from miniraft.compose.certificates import issue
 from miniraft.learn.lab.programs import TESTED_VERSION
-from miniraft.server.server import RunningServer
+from miniraft.server.start.run import RunningServer
 from miniraft.testing import Etcd
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS

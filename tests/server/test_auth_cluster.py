@@ -9,8 +9,8 @@ from miniraft.member.member import Member
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.raft.message import AppendEntries
-from miniraft.server.server import RunningServer
 from miniraft.server.start.readiness import is_ready
+from miniraft.server.start.run import RunningServer
 from tests.support.auth_client import Failure, GrpcClient
 from tests.support.servers import TestCluster
 from tests.support.waiting import eventually

@@ -14,7 +14,7 @@ from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.pb import peer_pb2
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
-from miniraft.server.server import RunningServer
+from miniraft.server.start.run import RunningServer
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.server.start.starting_member import StartingMember

@@ -13,10 +13,10 @@ from miniraft.member.healing import healer
 from miniraft.pb.peer_pb2 import DescribeRequest
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberRemoveRequest
 from miniraft.server.peers.questions import describe_peer
-from miniraft.server.server import RunningServer
 from miniraft.server.start import self_heal
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.compose import ComposeHeal
+from miniraft.server.start.run import RunningServer
 from miniraft.server.start.self_heal import SelfHeal
 from miniraft.server.start.statefulset_heal import StatefulSetHeal
 from miniraft.server.tls.context import TlsOptions

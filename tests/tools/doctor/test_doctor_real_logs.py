@@ -173,7 +173,8 @@ def wrong_certificates(directory, program):
         ]
         with started_with(victim, *other_ca):
             wait_until_named("unknown-ca", *others)
-        with started_with(victim, f"--listen-peer-urls={victim.peer_url.replace('https', 'http')}"):
+        without_tls = victim.peer_url.replace("https", "http")
+        with started_with(victim, f"--listen-peer-urls={without_tls}", "--peer-client-cert-auth=false"):
             wait_until_named("tls-scheme", *others)
         issue_again(good, "n3-peer", "peer-ca", days_left=-1)
         with started_with(victim):

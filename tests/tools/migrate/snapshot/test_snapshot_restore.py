@@ -22,7 +22,7 @@ from miniraft.member.position import load_position
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
-from miniraft.server.server import RunningServer
+from miniraft.server.start.run import RunningServer
 from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.write_ahead_log import open_log
