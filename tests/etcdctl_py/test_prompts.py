@@ -56,7 +56,7 @@ def test_what_is_typed_early_or_pasted_with_a_password_is_kept(etcdctl):
         assert terminal.finish() == 0
 
 
-def test_a_password_is_the_whole_line_and_never_empty():
+def test_a_password_is_the_line_without_its_outer_spaces_and_never_empty():
     with Etcd("--bcrypt-cost=4") as etcd, Client(etcd.endpoint) as client:
 
         def run(words, stdin=b""):
@@ -64,7 +64,7 @@ def test_a_password_is_the_whole_line_and_never_empty():
 
         assert run("user add root --interactive=false", b" my pass phrase \r\n").code == 0
         for words in ("add ann:", "add ann --interactive=false", "passwd root --interactive=false"):
-            for stdin in (b"", b"\n"):
+            for stdin in (b"", b"\n", b" \t\n"):
                 refused = run(f"user {words}", stdin)
                 assert (refused.code, "empty password" in refused.error_text) == (128, True)
         for change in (client.auth.add_user, client.auth.change_password):
@@ -72,7 +72,7 @@ def test_a_password_is_the_whole_line_and_never_empty():
                 change("root", "")
         assert run("user list").out == b"root\n"
         assert run("user add ann: --no-password").code == run("auth enable").code == 0
-        with Client(etcd.endpoint, user="root", password=" my pass phrase ") as root:
+        with Client(etcd.endpoint, user="root", password="my pass phrase") as root:
             root.put("key", "value")
         with Client(etcd.endpoint, user="root", password="my") as other, pytest.raises(UnauthenticatedError):
             other.get("key")

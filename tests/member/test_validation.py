@@ -194,6 +194,15 @@ def test_a_comparison_that_can_mean_only_one_thing_is_accepted(fields):
     assert txn_refusal([PUT_K], compare=[rpc.Compare(key=b"k", **fields)]) is None
 
 
+@pytest.mark.parametrize("target", ["VERSION", "CREATE", "MOD"])
+def test_the_text_0_with_which_libraries_ask_for_a_missing_key_is_accepted(target):
+    def refusal(text):
+        return txn_refusal([PUT_K], compare=[rpc.Compare(key=b"k", target=target, value=text)])
+
+    assert refusal(b"0") is None
+    assert "the operand value" in refusal(b"1")
+
+
 def test_success_and_failure_branches_may_overlap():
     assert txn_refusal([PUT_K], [PUT_K]) is None
     assert txn_refusal([PUT_K], [delete_operation(b"k")]) is None

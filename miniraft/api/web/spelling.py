@@ -2,7 +2,8 @@
 
 etcd ignores unknown fields, and real clients send some. But an ignored `compares` turns a conditional write
 into an unconditional one, and an ignored `lease_id` makes a key permanent. So a field is refused if its name
-closely resembles a known one, and if ignoring it would make a difference.
+closely resembles a known one, and if ignoring it would make a difference. So is a transaction's field of any
+name that holds comparisons, because people take names such as `if` and `cmp` from client libraries.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
                     return f"the request has more than {_MAX_UNKNOWN_NAMES} unknown fields: leave them out"
                 lookalikes[kind, name] = _lookalike(name, kind)
             meant = lookalikes[kind, name]
+            if meant is None and kind.name == "TxnRequest" and _holds_comparisons(value):
+                meant = kind.fields_by_name["compare"]
             if meant is not None and not _is_given(meant, value, given):
                 return f'{kind.name} has no field "{name}": write "{meant.name}", or leave it out'
     return None
@@ -53,6 +56,12 @@ def _lookalike(name: str, descriptor: Descriptor) -> FieldDescriptor | None:
     fields = {_letters(field.name): field for field in descriptor.fields}
     matches = get_close_matches(_letters(name), fields, n=1, cutoff=_MIN_SIMILARITY)
     return fields[matches[0]] if matches else None
+
+
+def _holds_comparisons(value: Any) -> bool:
+    """Whether a value is a comparison, or a list with one. A transaction's operations have no field `key`."""
+    items = value if type(value) is list else [value]
+    return any(type(item) is dict and "key" in item for item in items)
 
 
 def _is_given(field: FieldDescriptor, value: Any, given: dict[str, Any]) -> bool:

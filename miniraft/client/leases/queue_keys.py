@@ -33,14 +33,15 @@ class QueueKeys(NamedTuple):
     name: bytes
     is_lock: bool
 
-    def is_own(self, key: bytes) -> bool:
-        """Whether a key below the name has the form NAME/LEASE-ID."""
-        return _LEASE_ID.fullmatch(key, len(self.name) + 1) is not None
+    def is_own(self, pair: KeyValue) -> bool:
+        """Whether a key is NAME/LEASE-ID. Go's client writes it in hexadecimal, Node's in decimal."""
+        is_decimal = pair.key == b"%b/%d" % (self.name, pair.lease)
+        return is_decimal or _LEASE_ID.fullmatch(pair.key, len(self.name) + 1) is not None
 
     def first_of(self, pairs: Iterable[KeyValue]) -> KeyValue | None:
         """Returns the first of these pairs that is in the queue. Raises RefusedError if that is unclear."""
         for pair in pairs:
-            is_own = self.is_own(pair.key)
+            is_own = self.is_own(pair)
             if is_own and not pair.lease:
                 raise RefusedError(
                     Code.FAILED_PRECONDITION,

@@ -110,7 +110,7 @@ class Ticket(Lease[Any]):
             elif (left := deadline - now()) > 0:
                 self.has_waited = True
                 connection = connection.for_background()
-                self.foreign_key = b"" if self._queue.is_own(ahead.key) else ahead.key
+                self.foreign_key = b"" if self._queue.is_own(ahead) else ahead.key
                 await self._wait_for_deletion(ahead.key, found.revision, min(left, self.ttl))
             else:
                 return False

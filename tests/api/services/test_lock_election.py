@@ -7,7 +7,7 @@ import pytest
 from miniraft.common.tasks import InlineFuture
 from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
-from miniraft.pb.rpc_pb2 import PutRequest
+from miniraft.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from tests.storage.keyspace.helpers import compact, delete_keys
 from tests.support.client_api import failure_of
 from tests.support.http_client import encoded
@@ -292,6 +292,17 @@ def test_an_election_ignores_nested_elections_and_other_keys_below_its_name(api,
     locks.wait_for_waiters(1)
     assert not waiting.done()
     locks.resign(won.leader)
+    assert waiting.result().leader.key == locks.leader(b"e").key
+
+
+def test_a_candidate_whose_key_has_its_lease_in_decimal_leads(api, locks):
+    """Node's client names its key so."""
+    lease = api.call("Lease/LeaseGrant", LeaseGrantRequest(ID=7587888888888888888, TTL=60)).ID
+    api.call("KV/Put", PutRequest(key=b"e/%d" % lease, value=b"node", lease=lease))
+    waiting = locks.campaign(b"e", locks.lease(), b"two")
+    locks.wait_for_waiters(1)
+    assert locks.leader(b"e").value == b"node"
+    api.call("Lease/LeaseRevoke", LeaseRevokeRequest(ID=lease))
     assert waiting.result().leader.key == locks.leader(b"e").key
 
 

@@ -56,6 +56,8 @@ PUT = {"key": KEY, "value": VALUE}
     ("path", "body", "wrong", "right"),
     [
         ("kv/txn", {"compares": [{"key": KEY}], "success": [{"request_put": PUT}]}, "compares", "compare"),
+        ("kv/txn", {"if": [{"key": KEY}], "success": [{"request_put": PUT}]}, "if", "compare"),
+        ("kv/txn", {"success": [{"request_txn": {"condition": {"key": KEY}}}]}, "condition", "compare"),
         ("kv/txn", {"sucess": [{"request_put": PUT}]}, "sucess", "success"),
         ("kv/txn", {"success": [{"requestPut": PUT | {"leaseID": 7}}]}, "leaseID", "lease"),
         ("kv/txn", {"compare": [{"key": KEY, "target": "MOD", "revision": 7}]}, "revision", "mod_revision"),

@@ -231,6 +231,16 @@ def test_by_default_a_request_with_the_origin_of_another_site_is_not_carried_out
         assert ("YQ==" in api.post("/v3/kv/range", {"key": "YQ=="}).text) != is_refused
 
 
+def test_a_refused_page_is_logged_once_with_its_origin(api, monkeypatch):
+    lines = []
+    monkeypatch.setattr(api.service.host, "log", lambda _level, _message, **fields: lines.append(fields))
+    for _ in range(3):
+        assert api.get("/version", Origin="http://ui.example").status == 403
+    (line,) = lines
+    assert (line["cause"], line["origin"]) == ("origin-refused", "http://ui.example")
+    assert "--cors" in line["fix"]
+
+
 def test_cors_for_all_origins(open_api):
     api = open_api
     answer = api.get("/version", Origin="http://ui.example")
