@@ -1,8 +1,9 @@
 """Snapshots that are confirmed to have every acknowledged write.
 
-A member sends whatever data it has, even if it has been cut off from its cluster for days. But a member that
-has answered a linearizable read has applied every write that was acknowledged before that read. So the
-client reads first, and then asks the same member for the snapshot. That works with any etcd.
+A member of etcd sends whatever data it has, even if it has been cut off from its cluster for days. But a
+member that has answered a linearizable read has applied every write that was acknowledged before that read.
+So the client reads first, and then asks the same member for the snapshot. A member of miniraft also checks
+this itself, unless a header asks for its data as it is.
 """
 
 from __future__ import annotations
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
     from miniraft.client.connection import Connection
 
 
+_AS_IT_IS = rpcs.SNAPSHOT._replace(stream_headers=(("miniraft-serializable", "true"),))
+
+
 def confirming_read() -> pb.RangeRequest:
     """Returns a cheap linearizable read."""
     return pb.RangeRequest(key=b"health", count_only=True)
@@ -30,13 +34,19 @@ class Snapshot(Responses[Mode, Item]):
     """The responses of a snapshot. Unless it is `serializable`, its member has confirmed it to be current."""
 
     def __init__(
-        self, connection: Connection, read: Callable[[pb.SnapshotResponse], Item], *, serializable: bool
+        self,
+        connection: Connection,
+        read: Callable[[pb.SnapshotResponse], Item],
+        *,
+        serializable: bool,
+        can_read: bool = True,
     ) -> None:
-        super().__init__(connection, rpcs.SNAPSHOT, pb.SnapshotRequest(), read)
-        self._serializable = serializable
+        """Without `can_read`, as for a learner, only the member's own check applies."""
+        super().__init__(connection, _AS_IT_IS if serializable else rpcs.SNAPSHOT, pb.SnapshotRequest(), read)
+        self._reads_first = can_read and not serializable
 
     async def _receive(self, connection: Connection) -> bytes | None:
-        if self._stream is None and not self._serializable:  # each attempt may go to another member
+        if self._stream is None and self._reads_first:  # each attempt may go to another member
             connection = await self._confirm(connection)
         return await super()._receive(connection)
 

@@ -351,8 +351,7 @@ def test_a_member_catches_up_before_it_trusts_a_token(member, name, fields):
 @pytest.mark.parametrize(("name", "fields"), LOCAL_FOR_ROOT + LOCAL_FOR_USERS)
 def test_local_requests_are_admitted_without_a_majority(member, name, fields):
     member.fall_behind()
-    if name == "Maintenance/Snapshot":  # as long as the member knows a leader, it first tries to catch up
-        member.service.lose_leader()
+    member.tokens["root"] = {**member.tokens["root"], b"miniraft-serializable": b"true"}  # for a snapshot
     _, responses = member.ask(name, fields, "root")
     member.host.pass_time(0)
     assert responses

@@ -3,9 +3,11 @@
 import pytest
 
 from miniraft.client import Client, UnavailableError
+from miniraft.pb import rpc_pb2 as pb
 from miniraft.testing import EtcdCluster
 from tests.etcdctl_py.members import without_quorum
-from tests.support.etcdctl import run_ours
+from tests.support.etcdctl import run_ours, run_real
+from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 
@@ -24,7 +26,23 @@ def survivor(request):
 def save(survivor, monkeypatch):
     monkeypatch.setattr("miniraft.cli.snapshots._MAX_CONFIRMATION_SECONDS", 0.3)
     flags = ("--endpoints", survivor, "--command-timeout=1h")
-    return lambda name: run_ours(*flags, "snapshot", "save", str(name))
+    return lambda name, consistency="s": run_ours(
+        *flags, "snapshot", "save", str(name), f"--consistency={consistency}"
+    )
+
+
+def test_a_survivor_is_not_saved_unasked(save, tmp_path):
+    done = save(tmp_path / "new.db", "l")
+    assert (done.code, "add --consistency=s" in done.error_text, list(tmp_path.iterdir())) == (5, True, [])
+
+
+@pytest.mark.programs
+def test_etcds_etcdctl_gets_no_snapshot_of_a_survivor_but_the_command_that_does(tmp_path):
+    with without_quorum() as cluster:
+        done = run_real("--endpoints", cluster.endpoint("n1"), "snapshot", "save", str(tmp_path / "new.db"))
+    assert done.code != 0
+    assert "etcdctl-py snapshot save --consistency=s FILE" in done.error_text
+    assert not (tmp_path / "new.db").exists()
 
 
 def test_a_survivor_is_saved_with_a_warning(save, tmp_path):
@@ -61,3 +79,17 @@ def test_the_client_leaves_a_member_that_is_cut_off():
         with Client([cluster.url(behind), cluster.url(leader)], timeout=PATIENCE_SECONDS) as client:
             client._connection.endpoints.prefer(cluster.url(behind))
             assert b"the latest value" in b"".join(client.maintenance.snapshot())
+
+
+def test_a_learner_that_is_current_is_saved(tmp_path):
+    with Processes(tmp_path) as processes:
+        voter, learner = processes.new("voter"), processes.new("learner")
+        voter.start(initial_cluster(voter))
+        addition = pb.MemberAddRequest(peerURLs=[learner.peer_url], isLearner=True)
+        voter.call("Cluster/MemberAdd", addition, pb.MemberAddResponse)
+        learner.start(initial_cluster(voter, learner), "existing")
+        learner.status()
+        voter.call("KV/Put", pb.PutRequest(key=b"key", value=b"the latest value"), pb.PutResponse)
+        done = run_ours("--endpoints", learner.client, "snapshot", "save", str(tmp_path / "learner.db"))
+    assert done.code == 0, done.error_text
+    assert b"the latest value" in (tmp_path / "learner.db").read_bytes()

@@ -105,7 +105,7 @@ def test_a_bad_snapshot_leaves_no_file_and_deletes_none(member, tmp_path, monkey
     assert back_up(member.endpoint, tmp_path).code == 0
     (good,) = tmp_path.iterdir()
     monkeypatch.setattr(
-        snapshots, "_answers", lambda *_: [pb.SnapshotResponse(blob=damage(good.read_bytes()))]
+        snapshots, "_answers", lambda *_, **__: [pb.SnapshotResponse(blob=damage(good.read_bytes()))]
     )
     failed = back_up(member.endpoint, tmp_path, "--keep=1")
     assert (failed.code, failed.out, names(tmp_path)) == (5, b"", [good.name])
@@ -128,7 +128,9 @@ def test_an_undeletable_backup_does_not_stop_pruning(member, tmp_path):
 
 def test_after_a_bad_snapshot_the_next_member_is_asked(member, tmp_path, monkeypatch):
     whole, bad = snapshots._answers, [[pb.SnapshotResponse(blob=b"cut")]]
-    monkeypatch.setattr(snapshots, "_answers", lambda *given: bad.pop() if bad else whole(*given))
+    monkeypatch.setattr(
+        snapshots, "_answers", lambda *given, **named: bad.pop() if bad else whole(*given, **named)
+    )
     done = back_up(f"{member.endpoint},{member.url}", tmp_path)
     assert (done.code, len(names(tmp_path))) == (0, 1)
     assert done.error_text.startswith(f"Warning: no snapshot from {member.endpoint}: sha256")

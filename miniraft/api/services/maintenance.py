@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from miniraft.api.current_rules import confirm_root
@@ -32,6 +31,14 @@ _BACKUP_POLL_MS = 100
 class _BackupNotRead(KnownError):
     code = Code.UNAVAILABLE
     message = "the snapshot was not read while other snapshots waited: read it without a pause"
+
+
+class _NotCurrent(KnownError):
+    code = Code.FAILED_PRECONDITION  # after UNAVAILABLE, etcdctl would try again without printing this
+    message = (
+        "this member cannot confirm that its data is current: save from a member that has quorum. "
+        "To copy this member as it is, run: etcdctl-py snapshot save --consistency=s FILE"
+    )
 
 
 @unary(_MAINTENANCE + "Status", json="maintenance/status", on_learner=True)
@@ -133,7 +140,8 @@ async def snapshot(call: StreamCall) -> None:
     """Sends all data in etcd's file format, in pieces. As in etcd, the responses have no header."""
     await call.receive(rpc.SnapshotRequest)
     await call.require_root()
-    await _catch_up_if_possible(call)
+    if call.route.metadata.get(b"miniraft-serializable") != b"true":
+        await _catch_up(call)
     await _wait_for_other_backups(call)
     host, backups = call.service.host, call.context.backups
     file = host.open_snapshot()
@@ -150,16 +158,16 @@ async def snapshot(call: StreamCall) -> None:
         file.close()
 
 
-async def _catch_up_if_possible(call: StreamCall) -> None:
-    """Waits until this member has every acknowledged write, for clients that do not confirm their snapshot.
+async def _catch_up(call: StreamCall) -> None:
+    """Waits until this member has every acknowledged write. Raises _NotCurrent if it cannot know that.
 
-    Without quorum, the snapshot is sent all the same. This member may be the survivor of a disaster, and
-    etcdctl has no way to say that it wants the data as it is.
+    The member decides this, because etcd's etcdctl would replace a good backup with whatever it is sent.
     """
-    if call.service.member.raft.leader:
-        with suppress(EtcdError):
-            await call.service.read_index()
-        await call.require_root()  # the user may have lost the role meanwhile
+    try:
+        await call.service.read_index()
+    except EtcdError:
+        raise _NotCurrent from None
+    await call.require_root()  # the user may have lost the role meanwhile
 
 
 async def _wait_for_other_backups(call: StreamCall) -> None:

@@ -1,6 +1,6 @@
 """At most four backups are sent at a time, and only a client that reads nothing loses its place.
 
-A member catches up before it sends one, if it can.
+A member catches up before it sends one, unless it is asked for its data as it is.
 """
 
 from unittest.mock import Mock
@@ -48,7 +48,7 @@ def test_a_backup_is_ended_ten_seconds_after_its_last_read(client):
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
-def test_a_backup_waits_for_a_read_index_but_does_not_need_one(client, has_quorum):
+def test_a_backup_is_sent_only_by_a_member_that_is_current(client, has_quorum):
     read_index = InlineFuture()
     client.service.read_index = lambda: read_index
     client.host.open_snapshot = opened = Mock(return_value=Mock(next=InlineFuture))
@@ -56,6 +56,8 @@ def test_a_backup_waits_for_a_read_index_but_does_not_need_one(client, has_quoru
     assert not opened.called
     if has_quorum:
         read_index.resolve(None)
+        assert (opened.call_count, client.errors) == (1, [])
     else:
         read_index.fail(TimedOut())
-    assert (opened.call_count, client.errors) == (1, [])
+        assert (opened.call_count, len(client.errors)) == (0, 1)
+        assert "--consistency=s" in str(client.errors[0])

@@ -232,7 +232,7 @@ def test_replace_member(tmp_path):
 def test_lost_majority(tmp_path):
     with started("lost-majority", tmp_path) as learner:
         learner.told("of 3 voting members it needs 2, but has only 1 running", "The hints lead to")
-        learner.etcdctl("snapshot save now.db")
+        learner.etcdctl("snapshot save --consistency=s now.db")
         learner.drill("restart", "cp1")  # from now on it serves no client
         learner.told("no majority")
         learner.shell("etcdutl snapshot restore cp1/opt/backup/last-week.db --data-dir cp1/var/lib/old")

@@ -40,7 +40,8 @@ class LostMajority(Drill):
             "`member remove` is a write, and needs the majority that is gone. But cp1 has all the data, and "
             "more than the backup.",
             "There are two ways: a flag of etcd that makes a member forget the others, or a new snapshot of "
-            "cp1, which needs no majority, and a restore.",
+            "cp1, which needs no majority, and a restore. Unlike etcd, miniraft gives that snapshot only "
+            "with --consistency=s.",
             "Add --force-new-cluster to the manifest, wait until etcd serves, and take the flag out again.",
         ]
 
