@@ -29,7 +29,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make test
-      - run: .venv/bin/python -m tests.gate real-time
+      - run: .venv/bin/python -m tests.gate medium
 
   # No member runs on Windows, so these are the client's tests against simulated ones.
   client:

@@ -101,6 +101,7 @@ def cluster():
 
 
 # Watches --------------------------------------------------------------------------------------
+@pytest.mark.medium
 @pytest.mark.parametrize("method", REVOCATIONS)
 def test_a_watch_that_an_old_rule_admitted_gets_nothing_from_after_the_change(cluster, method):
     cluster.enable()
@@ -165,6 +166,7 @@ def test_a_watch_from_before_authentication_resumes_with_a_login(cluster):
     assert (resumed.values, resumed.error) == ([b"2", b"3"], None)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("method", REVOCATIONS)
 def test_a_running_watch_ends_with_its_permission(cluster, method):
     cluster.enable()

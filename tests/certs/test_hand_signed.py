@@ -32,6 +32,7 @@ def fields(certificate):
     return certificate.subject, certificate.issuer, certificate.public_key(), list(certificate.extensions)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("file", "words"),
     [

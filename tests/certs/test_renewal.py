@@ -77,7 +77,7 @@ class RandomCommand:
                 assert set(warning.replace(",", "").split()) == old_hosts - hosts, file
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_random_commands_change_only_what_they_name(tmp_path, seed):
     chance = random.Random(seed)

@@ -24,6 +24,7 @@ def revocation_list(directory, *files, encoding=Encoding.PEM, ca="ca", issuer=No
     return builder.sign(key, hashes.SHA256()).public_bytes(encoding)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("words", [[], ["--member=n1", "--member=n2", "--client=ada"]])
 @pytest.mark.parametrize("form", ["PEM", "DER", "the second of two lists"])
 def test_a_revoked_certificate_is_not_renewed(tmp_path, form, words):

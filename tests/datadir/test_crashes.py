@@ -184,6 +184,7 @@ def test_the_installation_of_another_members_keyspace(base, before):
     assert states_after(copies, "log", twice=True) == [before, 9]
 
 
+@pytest.mark.medium
 def test_a_new_directory(base, wal):
     with crashes(base) as copies, new_directory(base / "data", base / wal) as directory:
         create(directory, 7)
@@ -244,6 +245,7 @@ def assert_nothing_old_is_used(copy, wal):
     assert_etcds_is_kept(copy, wal)
 
 
+@pytest.mark.medium
 def test_a_new_directory_in_place_of_another(base, wal):
     write_etcds(base, wal)
     with crashes(base) as copies:
@@ -286,6 +288,7 @@ def test_a_rename_that_fails_changes_nothing(base, wal, has_etcds):
         assert contents_of(base) == before, number
 
 
+@pytest.mark.medium
 def test_a_crash_while_the_renames_are_undone(base):
     write_etcds(base, "log")
     with crashes(base) as copies, failing_rename(5, SystemExit()), pytest.raises(SystemExit):

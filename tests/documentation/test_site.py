@@ -81,6 +81,7 @@ def test_a_missing_description_fails_the_build(monkeypatch):
         list(reference.environment())
 
 
+@pytest.mark.medium
 def test_the_reference_of_the_client_has_signatures_docstrings_and_attributes():
     page = "\n".join(client_reference.page())
     assert ") -> KeyValue | None\n```\n\nReads one key; None if it does not exist." in page

@@ -1,6 +1,6 @@
 """Runs `make test` where a new user might, on the base of the image. It is the stage `container`.
 
-That system has another Python and another OpenSSL than most hosts. So the tests in real time run there too,
+That system has another Python and another OpenSSL than most hosts. So the stage `medium` runs there too,
 and certificates are compared with the real etcd.
 """
 
@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from tests.gate import checkout, needs
-from tests.gate.stages import REAL_TIME_TESTS
+from tests.gate.stages import MEDIUM_TESTS
 
 _AS_ROOT = """
 apt-get update -qq
@@ -32,7 +32,7 @@ nowhere=http://127.0.0.1:9
 export http_proxy=$nowhere https_proxy=$nowhere HTTP_PROXY=$nowhere HTTPS_PROXY=$nowhere
 unset no_proxy NO_PROXY
 make test
-.venv/bin/pytest {shlex.join(REAL_TIME_TESTS)}
+.venv/bin/pytest {shlex.join(MEDIUM_TESTS)}
 MINIRAFT_REAL_ETCD=/etcd .venv/bin/pytest tests/certs/test_same_as_etcd.py
 """
 _PASSED_ON = (

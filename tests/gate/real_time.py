@@ -13,6 +13,7 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,8 @@ _SIGNS = (
     (uvloop.Loop, "run_forever", "runs an event loop on the real clock"),
 )
 
+_seen_in_fixtures = {}
+
 
 def pytest_itemcollected(item):
     if item.nodeid.startswith(SMOKE_TESTS):
@@ -48,11 +51,18 @@ def pytest_itemcollected(item):
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
     """Watches from before the fixtures until after them, so that their own patches are undone first."""
-    with pytest.MonkeyPatch.context() as patches:
-        if not any(marker.name in _PERMITTING_MARKERS for marker in item.iter_markers()):
-            seen = item.stash[_SEEN] = set()
-            for owner, name, sign in _SIGNS:
-                patches.setattr(owner, name, _noting(getattr(owner, name), sign, seen))
+    if any(marker.name in _PERMITTING_MARKERS for marker in item.iter_markers()):
+        return (yield)
+    with _watching() as item.stash[_SEEN]:
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef):
+    """A shared fixture counts for each test that uses it, and not only for the one that has set it up."""
+    if fixturedef.scope == "function":
+        return (yield)
+    with _watching() as _seen_in_fixtures[fixturedef]:
         return (yield)
 
 
@@ -60,13 +70,26 @@ def pytest_runtest_protocol(item):
 def pytest_runtest_call(item):
     """Fails the test only at its end, because the code under test might catch an error from inside."""
     result = yield
-    if seen := item.stash.get(_SEEN, None):
-        pytest.fail(
-            f"this test {' and '.join(sorted(seen))}, so its result could depend on timing: "
-            "mark it with @pytest.mark.real_time, or write it without I/O",
-            pytrace=False,
-        )
+    if _SEEN in item.stash:
+        fixtures = item._request._fixture_defs.values()
+        seen = item.stash[_SEEN].union(*(_seen_in_fixtures.get(fixture, ()) for fixture in fixtures))
+        if seen:
+            pytest.fail(
+                f"this test {' and '.join(sorted(seen))}, so its result could depend on timing: "
+                "mark it with @pytest.mark.real_time, or write it without I/O",
+                pytrace=False,
+            )
     return result
+
+
+@contextmanager
+def _watching():
+    """Yields the set of the signs that have been seen."""
+    seen = set()
+    with pytest.MonkeyPatch.context() as patches:
+        for owner, name, sign in _SIGNS:
+            patches.setattr(owner, name, _noting(getattr(owner, name), sign, seen))
+        yield seen
 
 
 def _noting(function, sign, seen):

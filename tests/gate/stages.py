@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from tests.gate import needs
 from tests.gate.needs import Need
-from tests.support.requirements import LONG, REAL_TIME
+from tests.support.requirements import LONG, MEDIUM
 
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
 _WITH_BROWSER = (
@@ -33,7 +33,7 @@ _IN_PARALLEL = (
 
 
 # These are shorter than the slow tests, and their timeouts assume a machine that is less busy.
-REAL_TIME_TESTS = ("-m", REAL_TIME, "--numprocesses=4", "--dist=loadfile", "--no-loadscope-reorder")
+MEDIUM_TESTS = ("-m", MEDIUM, "--numprocesses=4", "--dist=loadfile", "--no-loadscope-reorder")
 
 
 class Stage(NamedTuple):
@@ -70,13 +70,13 @@ def all_stages() -> list[Stage]:
             "the Helm chart",
             (*_WITH_CLUSTER, *long_tests, _CHART),
             (needs.cluster,),
-            beside=("quick", "real-time", "javascript", "lowest", "simulation"),
+            beside=("quick", "medium", "javascript", "lowest", "simulation"),
         ),
         Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*_MAKE, "test")),
         Stage(
-            "real-time",
-            "the other tests that need only Python and are not slow: real processes, sockets and clocks",
-            (PYTEST, *REAL_TIME_TESTS),
+            "medium",
+            "the other tests that need only Python and are not slow; most of them are in real time",
+            (PYTEST, *MEDIUM_TESTS),
         ),
         Stage(
             "javascript",
@@ -93,7 +93,7 @@ def all_stages() -> list[Stage]:
         ),
         Stage(
             "container",
-            "`quick` and `real-time` as an ordinary user with a proxy, on the image's base",
+            "`quick` and `medium` as an ordinary user with a proxy, on the image's base",
             (sys.executable, "-m", "tests.gate.in_container"),
             (needs.docker, needs.git_checkout, needs.etcd),
         ),

@@ -19,6 +19,7 @@ SETTINGS = """
 addopts = -p tests.conftest -p no:cacheprovider
 markers =
     real_time
+    medium
     slow
     programs
     variation
@@ -30,9 +31,12 @@ import pytest, uvloop
 from miniraft.sim.programs.virtual_time import VirtualLoop
 from miniraft.sim.world import Scheduler
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def process():
     subprocess.run(["true"])
+
+@pytest.mark.real_time
+def test_marked(process): time.sleep(0)
 
 def test_process(process): pass
 def test_thread(): threading.Thread().start()
@@ -47,9 +51,6 @@ def test_connection():
 def test_virtual_time():
     with contextlib.closing(VirtualLoop(Scheduler())) as loop:
         loop.run_until_complete(asyncio.sleep(0))
-
-@pytest.mark.real_time
-def test_marked(process): time.sleep(0)
 """
 WITH_A_LOG = """
 import pytest

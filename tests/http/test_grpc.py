@@ -533,6 +533,7 @@ def test_malformed_timeouts(value):
         parse_timeout_ms(value)
 
 
+@pytest.mark.medium
 @given(st.text())
 def test_status_messages_survive_the_header(text):
     encoded = percent_encode(text)

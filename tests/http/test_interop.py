@@ -19,6 +19,7 @@ from tests.http.driver import connect, running_loop, served
 from tests.http.wire import REQUEST, Server
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
+from tests.support.waiting import until
 
 SIZES = [0, 1, 100, 16_379, 16_380, 70_000, 3_000_000]
 TEXT = "not so: 100 % – ünïcödé\nsecond line"
@@ -125,14 +126,19 @@ def test_errors_in_grpcio(channel):
     assert Echo.gone == gone + 1
 
 
+@pytest.mark.real_time
 def test_grpcio_reconnects_after_drain(server):
     port, connections, loop = server
     with grpc.insecure_channel(f"127.0.0.1:{port}", OWN_CONNECTION) as channel:
         call = channel.unary_unary("/t.T/unary")
         assert call(b"x") == b"x"
-        loop.call(connections[-1].drain)
+        drained = connections[-1]
+        loop.call(drained.drain)
+        # A call may still use the old connection, until grpcio has read that it is being drained.
         assert call(b"y", wait_for_ready=True) == b"y"
-        assert connections[-2].is_over
+        until(lambda: drained.is_over, "the end of the drained connection")
+        assert call(b"z", wait_for_ready=True) == b"z"
+        assert connections[-1] is not drained
 
 
 @pytest.mark.programs

@@ -132,6 +132,7 @@ class Side:
         ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("has_users", [False, True])
 def test_the_fast_path_changes_no_response_error_event_hash_or_metric(monkeypatch, has_users):
     run_if_short, runs = keyspace_module.run_if_short, Counter()

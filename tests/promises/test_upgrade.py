@@ -92,6 +92,7 @@ def test_the_test_data_has_a_log_beyond_its_keyspace_and_members_keep_their_inca
     assert "life" not in member
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_verified", [True, False])
 def test_a_kill_does_not_change_whether_a_member_was_verified(is_verified, tmp_path):
     directory = with_log_elsewhere(2, "killed", tmp_path)

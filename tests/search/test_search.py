@@ -19,6 +19,7 @@ def test_no_execution_breaks_a_guarantee(name):
     assert outcome.states > 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("name", "violation"),
     [

@@ -40,6 +40,7 @@ def pods(simulation, monkeypatch):
     return forced, emptied
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["both clusters answer", "only the old one"])
 @pytest.mark.parametrize("is_learner", [True, False], ids=["learner", "voter added by hand"])
 def test_it_keeps_its_directory_and_term(simulation, pods, is_learner, is_cut_off):

@@ -27,6 +27,7 @@ def etcd(request):
         yield etcd
 
 
+@pytest.mark.medium
 def test_a_blocking_client_runs_background_tasks(etcd):
     client = etcd.client
     lock = client.lock("lock", ttl=5)
@@ -98,7 +99,7 @@ def wait_for_loss_of_lease(client, timeout):
         lease.wait_lost(timeout)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "wait",
     [
@@ -155,6 +156,7 @@ def test_a_request_waits_for_its_long_timeout():
         assert now() >= 200
 
 
+@pytest.mark.medium
 def test_a_wait_without_a_timeout_outlasts_each_lease():
     with SimulatedEtcd() as etcd:
         client = etcd.client
@@ -191,6 +193,7 @@ def test_etcdctl_needs_no_network_either(etcd):
     assert (code, found.count(b"is healthy")) == (0, len(etcd.endpoints))
 
 
+@pytest.mark.medium
 def test_the_same_seed_gives_the_same_run():
     histories = []
 

@@ -65,6 +65,7 @@ def test_a_partitioned_member_refuses_a_removal():
     assert cluster.leaders()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("receivers", [(0, 0), (0, 1), (1, 0), (1, 2), (2, 2)])
 def test_only_one_of_two_concurrent_removals_succeeds_while_one_member_is_down(receivers):
     """Each alone would leave two of three, both together one of two."""

@@ -129,6 +129,7 @@ def test_no_guarantee_is_violated(seed, seen):
     run_and_count(seed, seen)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(4))
 def test_a_member_that_stays_alone(seed, seen):
     run_and_count(seed, seen, nodes=1, operators=0)
@@ -167,7 +168,7 @@ def test_the_runs_covered_every_kind_of_event(seen):
     assert [event for event in expected if not seen[event]] == []
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_requests_that_take_many_steps(monkeypatch, seed):
     """A run has too few keys for steps of the real length."""
@@ -178,6 +179,7 @@ def test_requests_that_take_many_steps(monkeypatch, seed):
     Simulation(seed, options).run()
 
 
+@pytest.mark.medium
 def test_five_servers_that_crash_all_the_time():
     options = Options(nodes=5, crash_rate=1.5, partition_rate=0.5, fault_ms=(50, 1000), drop_share=0.05)
 
@@ -353,6 +355,7 @@ def test_same_seed_gives_the_same_run_in_another_process():
     assert len(simulation.trace.lines) > 20
 
 
+@pytest.mark.medium
 def test_other_seeds_give_other_runs():
     first, second = Simulation(3), Simulation(4)
     first.run()

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.sim.cluster import network
 from miniraft.sim.cluster.send_queue import SendQueue
 from miniraft.sim.options import CALM
@@ -31,6 +33,7 @@ def test_a_queue_delays_by_size_keeps_the_order_and_fills_up():
     assert not queue.is_full(now_us=1_000_000)
 
 
+@pytest.mark.medium
 def test_a_saturated_link_deposes_the_leader_only_if_heartbeats_queue_behind_entries(monkeypatch):
     assert elections_under_load() == 0
     monkeypatch.setattr(network, "BULK_MESSAGES", frozenset())

@@ -12,7 +12,7 @@ WITHOUT_TIMEOUT_US = 700_000
 WITH_TIMEOUTS_US = 4_500_000
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("problem", ["none", "dead", "behind", "paused", "hung disk", "cannot receive"])
 @pytest.mark.parametrize("seed", [1, 2])
 def test_the_first_in_line_blocks_nobody(seed, problem):

@@ -13,6 +13,7 @@ from miniraft.sim.simulation import Simulation
 TIMEOUT_US = 60_000_000
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("promoted_at", ["leader", "follower"])
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_a_transfer_to_a_member_that_has_just_been_promoted(seed, promoted_at):

@@ -1,5 +1,6 @@
 """Compares sorting in steps with `sorted`."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -7,6 +8,7 @@ from miniraft.storage import steps
 from miniraft.storage.steps import STEP_KEYS, Sorting, run
 
 
+@pytest.mark.medium
 @settings(max_examples=200)
 @given(
     batches=st.lists(st.lists(st.tuples(st.integers(0, 3), st.integers()), max_size=4), max_size=40),

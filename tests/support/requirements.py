@@ -9,8 +9,8 @@ import pytest
 
 # Each test belongs to exactly one of these three selections. `make test` runs the last.
 LONG = "slow or programs or variation"
-REAL_TIME = f"not ({LONG}) and real_time and not smoke"
-QUICK = f"not ({LONG}) and (smoke or not real_time)"
+MEDIUM = f"not ({LONG}) and (real_time or medium) and not smoke"
+QUICK = f"not ({LONG}) and (smoke or not (real_time or medium))"
 # A test with one of these as a parameter has the marker `programs`.
 REAL_PROGRAMS = ("etcd", "etcd-3.4", "etcdctl-3.4", "etcdctl-3.5", "etcdctl 3.4", "etcdctl 3.5")
 

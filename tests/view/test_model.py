@@ -307,6 +307,7 @@ def test_names_and_keys_cannot_steer_the_terminal():
     assert len(status_line(view).split()) == 7
 
 
+@pytest.mark.medium
 def test_pulses_are_dropped_after_two_minutes_and_push_out_nothing(viewer):
     for _ in range(600):
         viewer.hears(2, election_timer={"remaining_ms": 900, "length_ms": 1200})
@@ -335,6 +336,7 @@ def test_a_report_that_was_overtaken_changes_nothing(viewer):
     assert viewer.waits().leader.name == "n2"
 
 
+@pytest.mark.medium
 def test_once_late_repeated_and_reordered_reports_stop_the_truth_is_shown():
     for seed in range(20):
         run = Disturbed(seed)

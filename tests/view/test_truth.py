@@ -30,6 +30,7 @@ def check_outcomes(outages):
         assert [put for put in acknowledged if put["time"] < outages.applied_ms[put["modRevision"]]] == []
 
 
+@pytest.mark.medium
 def test_staged_outages():
     outages = staged()
     check_headlines(outages)
@@ -40,6 +41,7 @@ def test_staged_outages():
         assert ("quorum lost" in headline_of(moment.view)) == (not moment.takes_puts and not moment.alarm)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.slow) for n in range(3, 15))]
 )
@@ -58,6 +60,7 @@ def test_a_put_that_exceeds_the_quota_may_be_applied_and_later_ones_are_refused(
     check_outcomes(outages)
 
 
+@pytest.mark.medium
 def test_no_member_is_elected_if_only_a_stale_one_reaches_a_quorum():
     outages = Outages(seed=0, size=5)
     *others, stale = outages.leader_first()

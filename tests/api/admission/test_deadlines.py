@@ -50,6 +50,7 @@ def test_a_password_hash_holds_its_place_after_its_call_has_timed_out():
     member.assert_idle()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("latency_ms", "excess"), [(40, 5), (960, 2)])
 def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply(latency_ms, excess):
     member, calls = Member(write_window=4, max_write_window=4), []

@@ -56,6 +56,7 @@ def test_within_the_bound_every_request_gets_through(member, transport):
     member.assert_idle()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("transport", ["send", "send_json", "http1"])
 @pytest.mark.parametrize(("connections", "in_flight", "size_kib"), [(1, 40, 300), (8, 8, 200), (30, 1, 500)])
 def test_beyond_the_bound_requests_are_refused_and_not_applied(
@@ -95,6 +96,7 @@ def test_a_sender_never_blocks_in_whatever_order_it_serves_its_streams(member, s
     member.assert_idle()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_any_mix_of_sizes_and_cancellations_ends_and_leaks_nothing(member, seed):
     random, calls = Random(seed), []
@@ -191,6 +193,7 @@ def test_a_json_stream_carries_one_large_message_after_another(member):
     member.assert_idle()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("ending", [b"", b"\0\0"], ids=["complete", "truncated"])
 def test_the_input_of_a_stream_is_split_only_as_it_is_handled(member, ending):
     connection, watch_ids = Connection(member), range(1, 8001)

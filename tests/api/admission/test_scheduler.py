@@ -44,6 +44,7 @@ def test_a_burst_is_served_at_once_but_a_flood_in_short_slices():
     assert member.longest_turn_ms <= 12
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("request_", "spike"), [(get(30), [get(1000)] * 100), (put(), [put()] * 600)])
 def test_queueing_ends_after_a_spike_although_the_clients_stay_busy(request_, spike):
     member = Member(**asdict(AdmissionLimits()))
@@ -56,6 +57,7 @@ def test_queueing_ends_after_a_spike_although_the_clients_stay_busy(request_, sp
     assert 0 < waits == member.scheduler.monitor.wait_seconds.settle().count
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("read", [LINEARIZABLE, SERIALIZABLE])
 @pytest.mark.parametrize(("connections", "in_flight"), [(1, 1000), (20, 50), (150, 1)])
 def test_a_flood_leaves_time_for_timers_and_for_another_client(read, connections, in_flight):
@@ -115,6 +117,7 @@ def test_a_turn_parses_a_bounded_amount_of_queued_input_however_cheap_it_is():
     assert 2048 * KIB <= sum(map(len, parsed)) <= 2176 * KIB
 
 
+@pytest.mark.medium
 def test_clients_share_by_cost_not_by_requests_or_by_calls_in_flight():
     member = Member()
     costs_us = {Connection(member).flood(get(cost, serializable=True), count): cost for cost, count in
@@ -135,6 +138,7 @@ URGENT = [
 ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("urgent", URGENT, ids=lambda urgent: urgent[0])
 @pytest.mark.parametrize("flood", [SERIALIZABLE, put()], ids=["reads", "writes"])
 def test_urgent_calls_pass_the_flood_on_their_own_connection(urgent, flood):
@@ -339,6 +343,7 @@ def test_password_hashes_wait_outside_the_threads():
 
 
 # No wasted work ---------------------------------------------------------------------------------
+@pytest.mark.medium
 @pytest.mark.parametrize("ending", ["deadline", "cancel", "disconnect"])
 @pytest.mark.parametrize("request_", [SERIALIZABLE, LINEARIZABLE, put()], ids=["start", "resume", "write"])
 def test_a_queued_request_that_nobody_waits_for_is_not_executed(request_, ending):

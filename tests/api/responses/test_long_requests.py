@@ -84,6 +84,7 @@ def the_leader_of_an_election(member):
     member.post("election/leader", LeaderRequest(name=b"k"))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "send",
     [

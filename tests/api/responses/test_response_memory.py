@@ -64,6 +64,7 @@ def test_large_responses_stay_within_the_bound_and_all_arrive(member, kind, name
     member.assert_idle()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", [Grpc, Json])
 @pytest.mark.parametrize(
     ("name", "request_"),
@@ -328,6 +329,7 @@ def test_a_client_may_pause_while_nobody_waits(member):
     assert (client.status(), client.values()) == (Code.OK, KEYS)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", [Grpc, Json])
 @pytest.mark.parametrize("name", ["range", "history", "long revision"])
 def test_clients_that_stop_reading_are_cut_off_when_others_wait(member, kind, name):
@@ -461,6 +463,7 @@ def test_permissions_are_checked_again_after_waiting(member, name):
     assert (client.status(), client.values()) == (Code.INVALID_ARGUMENT, 0)  # no user name
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(8))
 def test_no_memory_is_lost_whenever_clients_leave(seed):
     chance = random.Random(seed)

@@ -100,6 +100,7 @@ TXN = {
 }
 
 
+@pytest.mark.medium
 @given(with_garbage(TXN))
 def test_garbage_is_refused_or_parsed_without_a_crash(value):
     codec = MessageCodec(rpc_pb2.TxnRequest.DESCRIPTOR)
@@ -233,6 +234,7 @@ def split(pieces):
     return found
 
 
+@pytest.mark.medium
 @settings(max_examples=50)
 @given(
     st.lists(st.tuples(objects, st.sampled_from([None, 2]), st.sampled_from(["", "\n", " \t\r\n"]))),

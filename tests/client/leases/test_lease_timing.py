@@ -70,6 +70,7 @@ async def observe(server, lease, seconds):
         await asyncio.sleep(0.05)
 
 
+@pytest.mark.medium
 def test_an_expired_lease_is_never_considered_alive():
     lost = 0
 
@@ -91,6 +92,7 @@ def test_an_expired_lease_is_never_considered_alive():
     assert 5 < lost < 60
 
 
+@pytest.mark.medium
 def test_a_lease_is_kept_while_most_members_answer():
     async def main(runtime):
         server = LeaseServer(seed, lost_answers=0)

@@ -103,6 +103,7 @@ async def waiting(lock):
     return task
 
 
+@pytest.mark.medium
 @in_virtual_time
 async def test_a_deleted_key_or_revoked_lease_is_reported_at_once(client, operator):
     removals = (lambda pair: operator.delete(pair.key), lambda pair: operator.leases.revoke(pair.lease))
@@ -115,6 +116,7 @@ async def test_a_deleted_key_or_revoked_lease_is_reported_at_once(client, operat
                 leadership.check()
 
 
+@pytest.mark.medium
 @in_virtual_time
 async def test_without_a_watch_a_deletion_is_reported_within_the_ttl(client, operator):
     """Even if the lease can be renewed but the key cannot be read."""
@@ -212,6 +214,7 @@ async def test_a_released_lock_guards_no_write_even_if_its_key_is_still_there(cl
         network.is_silent = lambda *_: False
 
 
+@pytest.mark.medium
 @in_virtual_time
 async def test_cancellation_at_any_moment_leaves_nothing_held(client, operator):
     """The key is gone at once. A lease whose id never arrived has no keys, and expires."""
@@ -292,7 +295,7 @@ def test_a_paused_program_finds_its_lock_lost_permanently(monkeypatch):
             assert not etcd.client.transaction(if_=[lock.held])
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_two_programs_never_both_believe_that_they_hold_a_lock():
     """While members crash, connections break, and programs are paused and cancelled."""
     turns = []

@@ -35,7 +35,7 @@ SITUATIONS = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize("name", SITUATIONS)
 @tapped

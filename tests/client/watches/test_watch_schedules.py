@@ -68,6 +68,7 @@ def test_every_event_arrives_once_and_in_order(block):
         run(main, seed)
 
 
+@pytest.mark.medium
 def test_only_events_reported_as_compacted_are_missing():
     gaps = 0
 
@@ -99,6 +100,7 @@ def test_only_events_reported_as_compacted_are_missing():
     assert gaps > 20, "compactions were hardly tested"
 
 
+@pytest.mark.medium
 def test_a_mirror_is_right_at_every_revision():
     """Even when the events it missed were compacted."""
 

@@ -101,6 +101,7 @@ def assert_holds(path, image, expected):
     path.unlink()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(4))
 def test_every_mix_of_pages_holds_the_last_commit_or_the_one_before(tmp_path, seed):
     random_ = random.Random(seed)

@@ -63,6 +63,7 @@ def defragment(store, tmp_path):
     store.use_defragmented().close_when_unused()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("sizes", "compresses"),
     [((100, 400), False), ((1350, 1400), False), ((3000, 6000), True), ((10, 12_000), False)],
@@ -85,6 +86,7 @@ def test_a_compaction_frees_the_space_that_a_defragmentation_would(store, tmp_pa
     assert used_bytes < 1.25 * store.size_bytes(), "new writes cannot use the gaps that are left"
 
 
+@pytest.mark.medium
 def test_a_crash_after_any_commit_brings_no_deleted_key_back(store, tmp_path):
     keyspace = aged(store, (800, 1200))
     pairs = read(keyspace).kvs

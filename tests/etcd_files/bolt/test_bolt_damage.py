@@ -187,6 +187,7 @@ def test_overflow_beyond_the_end():
         check(data)
 
 
+@pytest.mark.medium
 @settings(max_examples=300)
 @given(st.data())
 def test_random_damage_raises_only_bolt_error(data):

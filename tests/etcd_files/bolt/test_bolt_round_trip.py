@@ -38,6 +38,7 @@ BUCKETS = st.dictionaries(
 )
 
 
+@pytest.mark.medium
 @settings(max_examples=150)
 @given(BUCKETS)
 def test_reads_back_what_was_written(buckets):
@@ -70,6 +71,7 @@ def test_too_many_buckets_for_the_root_page():
         written({b"bucket%03d" % number: {} for number in range(200)})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(500, 0), (17, 16), (17, 1100), (17, 300_000)])
 def test_the_page_estimate_is_a_tight_upper_bound(key_bytes, value_bytes):
     pairs = [

@@ -183,6 +183,7 @@ def test_the_prompt_takes_the_commands_of_miniraft_cluster(tab):
     assert tab.etcdctl("get a") == (0, "a\n1\n")
 
 
+@pytest.mark.medium
 def test_the_prompt_runs_or_explains_each_command_of_the_first_pages(tab):
     pages = (Path(__file__).parents[3] / name for name in ("README.md", "docs/learning/first-cluster.md"))
     blocks = re.findall(
@@ -273,6 +274,7 @@ def test_a_watch_outlives_its_member_and_prints_each_write_once(tab):
     assert tab.printed == "$ watch k\nPUT\nk\nn1\nPUT\nk\nn2\nPUT\nk\nn3\n"
 
 
+@pytest.mark.medium
 def test_a_lock_is_held_beyond_its_ttl_and_released_by_an_interrupt(tab):
     number = tab.send("/etcdctl", line="lock door --ttl 2")
     tab.advance(6000)

@@ -4,6 +4,8 @@ import tomllib
 from http.server import ThreadingHTTPServer
 from pathlib import Path
 
+import pytest
+
 from miniraft.learn.playground import build, command
 
 URL = "http://127.0.0.1:1/pyodide/"  # only written down
@@ -37,6 +39,7 @@ def test_a_wrong_port_and_an_interrupted_build_end_without_a_traceback(monkeypat
     assert command.main(["--port", "0"]) == 0
 
 
+@pytest.mark.medium
 def test_the_users_files_are_neither_replaced_nor_deleted(tmp_path, capsys):
     (tmp_path / "index.html").write_text("mine")
     assert command.main(["--output", str(tmp_path), "--pyodide", URL]) == 1

@@ -102,6 +102,7 @@ def error_message(function, *arguments):
     return caught.value.message
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("method", KEYS)
 def test_a_token_is_verified_with_only_the_public_key(method):
     signing = JwtTokens(JwtOptions(method, 60.0, private_key=pem(KEYS[method])))
@@ -146,6 +147,7 @@ def test_a_token_expires_even_if_it_was_verified_before():
     assert error_message(tokens.verify, token, NOW + 60) == "etcdserver: invalid auth token"
 
 
+@pytest.mark.medium
 def test_forged_and_malformed_tokens_are_refused():
     tokens = JwtTokens(JwtOptions("RS256", 60.0, private_key=pem(RSA_KEY)))
     good = {"username": "root", "revision": 1, "exp": NOW + 60}

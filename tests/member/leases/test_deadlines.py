@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -222,6 +223,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.medium
 @given(STEPS, st.integers(1, 3))
 def test_against_a_plain_list_of_deadlines(steps, limit):
     """The heap returns exactly the leases that a full scan would find."""

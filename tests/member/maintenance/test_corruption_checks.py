@@ -185,6 +185,7 @@ def test_while_clients_write_each_peer_hashes_only_once():
     assert sorted(call.args[0] for call in host.call_peer.call_args_list) == [2, 3]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", CHECKS)
 def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
     monkeypatch.setattr(hash_questions, "_STEP_REVISIONS", 2)

@@ -206,6 +206,7 @@ def test_an_unknown_message_kind_is_skipped():
     assert decode_batch(newer + encode([heartbeat]), 1, 2) == ([heartbeat], 0)
 
 
+@pytest.mark.medium
 @given(st.lists(MESSAGES, min_size=1, max_size=3), st.data())
 def test_a_truncated_batch_is_an_error(messages, data):
     encoded = encode(messages)

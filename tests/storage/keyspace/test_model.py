@@ -2,6 +2,7 @@
 
 from itertools import product
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def assert_same_everywhere(endpoint, model):
     assert endpoint.keyspace.key_count == len(model.state(model.revision))
 
 
+@pytest.mark.medium
 @examples(50)
 @given(sequences, st.integers(1, 12))
 def test_same_answers_as_the_model(requests, restart_every):
@@ -108,6 +110,7 @@ def write(keyspace, request, is_awaited):
         return error.message
 
 
+@pytest.mark.medium
 @examples(50)
 @given(sequences)
 def test_a_member_without_the_client_changes_and_counts_the_same(requests):

@@ -69,7 +69,7 @@ def assert_same(result, expected, request):
     assert found == (list(expected.kvs), expected.more, expected.count), request
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(20))
 def test_same_answers_as_the_model(seed):
     chance = random.Random(seed)
@@ -88,6 +88,7 @@ def test_same_answers_as_the_model(seed):
             assert estimated_bytes >= sum(map(len, result.kvs)), request
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(20))
 def test_writes_and_compactions_between_the_steps_change_no_answer(seed, monkeypatch):
     shorten_steps(monkeypatch, 2)

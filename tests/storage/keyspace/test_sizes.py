@@ -25,6 +25,7 @@ def is_searched(keyspace, request):
     return bool(list(keyspace.preview_in_steps([request])))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "options",
     [

@@ -178,6 +178,7 @@ def write(keyspace, action, key):
         compact(keyspace, keyspace.revision, finish=False)
 
 
+@pytest.mark.medium
 @settings(max_examples=200, suppress_health_check=list(HealthCheck))
 @given(
     before=WRITES,

@@ -187,6 +187,7 @@ def test_a_disk_that_does_not_sync_is_detected(bug):
 
 
 # Every subset of the sectors --------------------------------------------------------------
+@pytest.mark.medium
 @given(
     synced=st.lists(DATA, max_size=3),
     unsynced=st.lists(DATA, min_size=1, max_size=3),
@@ -217,6 +218,7 @@ def test_synced_entries_survive_with_any_subset_of_unsynced_sectors(synced, unsy
     assert again.repairs == []
 
 
+@pytest.mark.medium
 @given(data=st.data(), groups=st.lists(st.lists(DATA, min_size=1, max_size=2), min_size=1, max_size=5))
 @settings(max_examples=200)
 def test_a_flipped_bit_is_refused_with_file_and_offset(data, groups):

@@ -164,6 +164,7 @@ def test_a_later_header_proves_the_sync_even_if_its_payload_is_torn():
     assert refused(with_bytes(disk, lost[: last + HEADER_BYTES]), Case.DAMAGED_RECORD).offset == start
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("in_last", [True, False], ids=["last record", "earlier record"])
 def test_a_flipped_bit_is_damage_wherever_it_is(in_last):
     steps = [

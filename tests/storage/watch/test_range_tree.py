@@ -1,5 +1,6 @@
 """Compares the interval tree with a list of all ranges."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -18,6 +19,7 @@ def found(tree, key):
     return items
 
 
+@pytest.mark.medium
 @settings(max_examples=50)
 @given(steps)
 def test_the_tree_finds_the_same_items_as_a_list(steps):

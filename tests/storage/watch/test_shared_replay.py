@@ -58,6 +58,7 @@ def record_reads(keyspace):
     return reads
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("one_by_one", [False, True])
 @pytest.mark.parametrize("revisions_apart", [0, 9])
 @pytest.mark.parametrize("kind", ["keys", "ranges", "one key", "filtered"])
@@ -215,6 +216,7 @@ def test_a_compaction_cancels_a_quiet_watch_only_if_it_passes_the_scan(
     assert bool(client.ended) is is_cancelled
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_watches_of_rare_keys_get_exactly_their_events(small_streams, any_width, seed):
     random = Random(seed)
@@ -273,6 +275,7 @@ def test_a_watch_does_not_wait_for_all_events_of_a_crowd_that_began_just_before_
     assert busy[0].next_revision < REVISIONS // 4
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("start_revision", [2, REVISIONS // 2, REVISIONS])
 @pytest.mark.parametrize("revisions_apart", [0, 1])
 def test_a_watch_does_not_wait_for_another_clients_replay(

@@ -282,5 +282,5 @@ class WatchMachine(RuleBasedStateMachine):
             )
 
 
-TestWatchMachine = pytest.mark.slow(WatchMachine.TestCase)
+TestWatchMachine = pytest.mark.medium(WatchMachine.TestCase)
 TestWatchMachine.settings = settings(backend="independent", max_examples=150, stateful_step_count=40)

@@ -268,6 +268,7 @@ def test_a_transaction_that_releases_of_etcd_apply_differently(tmp_path):
     assert replayed(tmp_path, release=(5, 33))[0] == "1/2"
 
 
+@pytest.mark.medium
 def test_damage_anywhere_in_a_db_file_gives_a_refusal_or_a_result_but_no_crash(log, tmp_path):
     log.write(2, 2, 12, commit=12)
     whole, random, refusals = backup(tmp_path, 9).read_bytes()[:-32], Random(1), 0

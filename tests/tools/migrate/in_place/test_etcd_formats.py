@@ -73,6 +73,7 @@ def test_a_torn_record_is_refused_unless_its_segment_is_the_last():
         read(first[:-100], second)
 
 
+@pytest.mark.medium
 def test_zeros_before_intact_records_are_never_taken_for_the_end():
     wal = Wal()
     for index in range(1, 41):

@@ -231,6 +231,7 @@ def test_a_concurrent_restore_is_refused(tmp_path):
     lock.release()
 
 
+@pytest.mark.medium
 def test_a_large_snapshot_is_imported_in_many_steps(tmp_path):
     snapshot = exported_snapshot(tmp_path, keys=600, value=incompressible(100_000))
     steps = []
@@ -337,6 +338,7 @@ def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog)
     asyncio.run(scenario())
 
 
+@pytest.mark.medium
 def test_restoring_a_large_keyspace_is_fast(tmp_path):
     pairs = [
         (revision_key(number), KeyValue(key=b"k%d" % number, value=bytes(100)).SerializeToString())
