@@ -39,18 +39,15 @@ def general_name(host: str) -> x509.GeneralName:
     return x509.DNSName(host)
 
 
-class CertificateNames:
-    """The common name, the alternative names and the issuer of a certificate."""
+class SubjectNames:
+    """The common name and the alternative names of any certificate that OpenSSL has accepted."""
 
-    __slots__ = ("common_name", "dns_names", "ip_addresses", "issuer")
+    __slots__ = ("common_name", "dns_names", "ip_addresses")
 
-    def __init__(self, certificate: x509.Certificate) -> None:
-        from cryptography.x509.oid import NameOID
-
-        common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-        self.common_name = str(common_names[-1].value) if common_names else ""  # the last one counts
-        self.issuer = certificate.issuer.rfc4514_string()
-        names = der.members(der.extension_value(certificate.tbs_certificate_bytes, der.ALTERNATIVE_NAMES_OID))
+    def __init__(self, encoded: bytes) -> None:
+        """Reads them from a certificate in DER."""
+        self.common_name = der.common_name(encoded)
+        names = der.members(der.extension_value(der.signed_part(encoded), der.ALTERNATIVE_NAMES_OID))
         self.dns_names = [value.decode("ascii", "replace") for tag, value in names if tag == der.DNS_TAG]
         self.ip_addresses = [
             str(ipaddress.ip_address(value))
@@ -72,6 +69,18 @@ class CertificateNames:
     def covers(self, host: str) -> bool:
         """Whether the certificate names `host`, an address or a DNS name (RFC 6125)."""
         return names_cover(self.dns_names, self.ip_addresses, host)
+
+
+class CertificateNames(SubjectNames):
+    """The names and the issuer of a certificate."""
+
+    __slots__ = ("issuer",)
+
+    def __init__(self, certificate: x509.Certificate) -> None:
+        from cryptography.hazmat.primitives.serialization import Encoding
+
+        super().__init__(certificate.public_bytes(Encoding.DER))
+        self.issuer = certificate.issuer.rfc4514_string()
 
 
 def names_cover(dns_names: Iterable[str], ip_addresses: Iterable[str], host: str) -> bool:

@@ -37,7 +37,7 @@ def reading(file: str | Path) -> Iterator[None]:
 def check_fields(certificate: x509.Certificate) -> x509.Certificate:
     """Returns a certificate whose names and dates can be read. Raises one of `UNREADABLE`."""
     CertificateNames(certificate)
-    _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    _ = certificate.subject, certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return certificate
 
 

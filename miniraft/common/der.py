@@ -1,4 +1,4 @@
-"""Reads the common name and the extensions of a certificate, and nothing else of it (RFC 5280, 4.1).
+"""Reads the common name, serial number and extensions of a certificate, and no more (RFC 5280, 4.1).
 
 `cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE. It
 also refuses whole certificates that Go and OpenSSL accept, such as one with `*` in a PrintableString. So we
@@ -15,6 +15,7 @@ IP_TAG = 0x87
 ALTERNATIVE_NAMES_OID = "2.5.29.17"
 KEY_IDENTIFIER_OID = "2.5.29.14"
 CA_IDENTIFIER_OID = "2.5.29.35"
+_INTEGER_TAG = 0x02
 _EXTENSIONS_TAG = 0xA3
 _COMMON_NAME_TYPE = (0x06, b"\x55\x04\x03")  # the object identifier 2.5.4.3
 _IS_CONSTRUCTED = 0x20  # a bit of the tag: the content consists of further values
@@ -29,6 +30,18 @@ class Extension(NamedTuple):
     value: bytes
 
 
+def signed_part(certificate: bytes) -> bytes:
+    """Returns the part of a certificate that its issuer has signed. Raises ValueError if there is none."""
+    (tag, content), *_ = members(certificate)
+    return encode(tag, content)
+
+
+def serial_number(certificate: bytes) -> int:
+    """Returns a certificate's serial number. Raises ValueError if it has none."""
+    (number,) = [field for tag, field in members(signed_part(certificate)) if tag == _INTEGER_TAG]
+    return int.from_bytes(number, signed=True)
+
+
 def common_name(certificate: bytes) -> str:
     """Returns the common name of a certificate's subject, the last one if there are several, as in etcd.
 
@@ -36,8 +49,7 @@ def common_name(certificate: bytes) -> str:
     """
     name = ""
     try:
-        (_, signed_part), *_ = members(certificate)
-        sequences = [field for tag, field in elements(signed_part) if tag == SEQUENCE_TAG]
+        sequences = [field for tag, field in members(signed_part(certificate)) if tag == SEQUENCE_TAG]
         _algorithm, _issuer, _validity, subject, _key = sequences
         for _, attributes in elements(subject):
             for _, attribute in elements(attributes):

@@ -27,10 +27,10 @@ def hold_threads(monkeypatch):
     """Makes hashes and copies wait, with their state of the file, until the returned event is set."""
     go_on, waiting, real = threading.Event(), [], CommittedState._hash
 
-    def held(state):
+    def held(state, **options):
         waiting.append(state)
         go_on.wait(60)
-        return real(state)
+        return real(state, **options)
 
     monkeypatch.setattr(CommittedState, "_hash", held)
     return go_on, waiting

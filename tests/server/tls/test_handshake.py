@@ -13,7 +13,9 @@ from types import SimpleNamespace
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
+from miniraft.common import der
 from miniraft.server.tls import context as tls_context
 from miniraft.server.tls.context import TlsOptions, server_context
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
@@ -245,3 +247,32 @@ def test_a_replaced_ca_file_is_loaded_without_a_restart(ca):
     asyncio.run(reload())
     with pytest.raises(ssl.SSLCertVerificationError):
         shake_hands(reloading.context, client)
+
+
+def test_the_rules_apply_to_a_certificate_that_cryptography_refuses(ca, tmp_path):
+    issued, server_files = ca.issue("app"), ca.issue("server")
+    encoded = ssl.PEM_cert_to_DER_cert(Path(issued.cert_file).read_text())
+    crl_file = ca.revoke(tmp_path / "crl.pem", issued)
+    # `*` is not allowed in a PrintableString.
+    signed = der.signed_part(encoded).replace(b"\x0c\x03app", b"\x13\x03a*p")
+    signature = der.encode(0x03, b"\0" + ca._key.sign(signed, ec.ECDSA(hashes.SHA256())))
+    unusual = der.encode(der.SEQUENCE_TAG, signed + der.encode(*der.members(encoded)[1]) + signature)
+    with pytest.raises(ValueError, match="asn1"):
+        x509.load_der_x509_certificate(unusual).subject.rfc4514_string()
+    Path(issued.cert_file).write_text(ssl.DER_cert_to_PEM_cert(unusual))
+
+    def connect(rules):
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server.load_cert_chain(server_files.cert_file, server_files.key_file)
+        server.load_verify_locations(ca.cert_file)
+        server.verify_mode = ssl.CERT_REQUIRED
+        enforce_rules(server, rules)
+        return shake_hands(server, client_context(ca, issued))[1].getpeercert(binary_form=True)
+
+    assert (
+        connect(CertificateRules(allowed_common_names=("a*p",), allowed_hostnames=("localhost",))) == unusual
+    )
+    with pytest.raises(HandshakeRefused, match="is not among"):
+        connect(CertificateRules(allowed_common_names=("app",)))
+    with pytest.raises(HandshakeRefused, match="revoked"):
+        connect(CertificateRules(crl_file))
