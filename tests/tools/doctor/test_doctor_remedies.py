@@ -364,7 +364,10 @@ def a_member_has_other_data(patient, heals):
 @pytest.mark.parametrize("name", ROWS)
 def test_the_advice_leads_to_a_healthy_cluster(name, heals, tmp_path):
     count, links, steps = ROWS[name]
-    with FaultyCluster(tmp_path, MINIRAFT, count, *["--self-heal"] * heals, links=links) as patient:
+    flags = ["--self-heal"] * heals
+    if name == "a_member_has_other_data":  # or a peer might stop that member before doctor sees it
+        flags.append("--feature-gates=InitialCorruptCheck=false")
+    with FaultyCluster(tmp_path, MINIRAFT, count, *flags, links=links) as patient:
         patient.client.put("kept", "from the start")
         patient.wait_serving()
         steps(patient, heals)
