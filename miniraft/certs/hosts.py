@@ -77,9 +77,8 @@ class CertificateNames(SubjectNames):
     __slots__ = ("issuer",)
 
     def __init__(self, certificate: x509.Certificate) -> None:
-        from cryptography.hazmat.primitives.serialization import Encoding
-
-        super().__init__(certificate.public_bytes(Encoding.DER))
+        # The names are in the signed part. `public_bytes` would need a module that is slow to import.
+        super().__init__(der.encode(der.SEQUENCE_TAG, certificate.tbs_certificate_bytes))
         self.issuer = certificate.issuer.rfc4514_string()
 
 
