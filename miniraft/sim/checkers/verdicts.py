@@ -26,12 +26,18 @@ class VerdictChecker(Observer):
         self.defeat_count = 0
         self._world = world
         self._membership = membership
+        self._since_index = 1
+
+    def begin_fault(self, applied_index: int) -> None:
+        """Forgets earlier wrong data. `applied_index`: that of the member whose data is about to change."""
+        self._world.have_been_wrong.clear()
+        self._since_index = applied_index
 
     @property
     def have_all_voters_been_wrong(self) -> bool:
-        """Whether the wrong data has reached all voters of some membership."""
+        """Whether the wrong data has reached all voters of some membership since the change."""
         wrong = self._world.have_been_wrong
-        memberships = self._membership.between(1, self._membership.newest_index)
+        memberships = self._membership.between(self._since_index, self._membership.newest_index)
         return any(wrong.issuperset(membership.voters) for membership in memberships)
 
     def defeated(self, server: SimServer, verdict: DataDiffers | DataDisputed) -> None:

@@ -157,6 +157,7 @@ class WrongData:
         for change in self._random.sample(changes, len(changes)):
             if what := change(store, self._random):
                 server.trace(f"silently gets a wrong {what}")
+                self._simulation.verdicts.begin_fault(server.applied_index)
                 server.persistence.mark_as_wrong()
                 self.count += 1
                 process.turn_clients_away()
