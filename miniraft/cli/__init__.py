@@ -6,7 +6,7 @@ Modules:
     command      commands and groups; `flags` parses their flags, and `help` describes them
     options      the global flags and the ETCDCTL_* variables
     cluster      connects to the members with miniraft.client
-    endpoints    chooses the URL of each endpoint; `tls_flags` loads the certificates
+    endpoints    chooses the URL of each endpoint, and loads the certificates
     parallel     asks several members at once
     keys/        choosing keys, and showing their values
     splits       detects split brain

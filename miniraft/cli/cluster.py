@@ -8,11 +8,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from miniraft.cli.endpoints import url_of, urls_of
+from miniraft.cli.endpoints import check_tls_flags, http_context, tls_files, url_of, urls_of
 from miniraft.cli.failure import CommandError, server_error
 from miniraft.cli.options import DAY_SECONDS
-from miniraft.cli.parallel import in_parallel
-from miniraft.cli.tls_flags import check_tls_flags, http_context, tls_files
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
 from miniraft.client.transport.interfaces import ConnectionFailure
 from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
@@ -90,6 +88,7 @@ class Cluster:
         if not self._may_count_members:
             return None
         from miniraft.cli import quorum
+        from miniraft.cli.parallel import in_parallel
 
         client = self.client
         login = client._connection.login
@@ -323,6 +322,7 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
     `urls` maps each endpoint as the user wrote it to its URL. `timed_out`: the request failed by its timeout,
     not by an error.
     """
+    from miniraft.cli.parallel import in_parallel
     from miniraft.client.transport.diagnosis import HEALTHY, Cause, find_cause
 
     probe = partial(

@@ -139,8 +139,7 @@ def _address(text: str) -> tuple[str, int]:
 def _connection(context: click.Context) -> tuple[list[str], Access]:
     """Returns the URLs and credentials, from flags before or after the subcommand and from variables."""
     from miniraft.cli.cluster import credentials
-    from miniraft.cli.endpoints import urls_of
-    from miniraft.cli.tls_flags import check_tls_flags, tls_files
+    from miniraft.cli.endpoints import check_tls_flags, tls_files, urls_of
     from miniraft.view.sources.caller import Access
 
     texts = [*(context.parent.params if context.parent else {}).items(), *context.params.items()]
