@@ -18,16 +18,12 @@ from tests.support.server_under_test import running_server
 ROOT = Path(__file__).parents[2]
 
 
-def test_the_package_has_the_version_and_a_new_release_has_a_higher_one():
+def test_the_package_has_the_version_and_it_is_higher_than_the_last_release():
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == RELEASE
     page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
     assert f"This one is {RELEASE}." in page
-    newest_section = (ROOT / "CHANGELOG.md").read_text().partition("\n## ")[2].partition("\n")[0]
-    if newest_section == "Unreleased":  # the version rises only when these changes are released
-        assert RELEASE == LAST_VERSION
-    else:
-        assert newest_section == RELEASE
-        assert tuple(map(int, LAST_VERSION.split("."))) < tuple(map(int, RELEASE.split(".")))
+    assert tuple(map(int, LAST_VERSION.split("."))) < tuple(map(int, RELEASE.split(".")))
+    assert f"\n## {RELEASE}\n" in (ROOT / "CHANGELOG.md").read_text()
 
 
 def test_the_manual_and_the_chart_roll_only_from_the_last_release():
