@@ -303,6 +303,10 @@ CONDITIONS = {
     "a read that was forwarded in an earlier term needs a round": C(
         read_index.handle_read_index, "message.term == raft.term", "True", "tests/raft/test_read_index.py"
     ),
+    # Restores
+    "a restored cluster's first leader skips to a term from the clock": C(
+        election.campaign_in, "term - 1", "raft.term", "tests/member/start/test_revision_bump.py"
+    ),
 }
 
 

@@ -50,7 +50,7 @@ def restore(layout: ClusterLayout, snapshot: Path, log: Callable[[str], object])
         raise ClusterError(
             "all members are restored, but not all of them answer yet; check the cluster's terminal"
         )
-    log("restored: this is a new cluster with the snapshot's keys, and its terms start over")
+    log("restored: this is a new cluster with the snapshot's keys, and a much higher revision and term")
 
 
 def _create_data(

@@ -3,8 +3,8 @@
 A backup has four steps:
 
 1. `backup` picks an endpoint that answers a linearizable read, preferably a follower. It refuses without
-   quorum or under a CORRUPT alarm, when `snapshot save` still works. It also refuses endpoints of different
-   clusters, or a split brain.
+   quorum or under a CORRUPT alarm, when `snapshot save --consistency=s` still works. It also refuses
+   endpoints of different clusters, or a split brain.
 2. It saves the snapshot under a hidden name, reads it back, and verifies its checksum and structure. On
    Windows it checks only the checksum, while it receives the file. If a check fails, it tries the next
    member.

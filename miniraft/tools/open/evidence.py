@@ -1,7 +1,8 @@
 """Judges whether a log continues a backup, and whether a replay gave what the member itself has stored.
 
 Ids, indexes and terms cannot answer the first question: a cluster that is restored with the same flags has
-the same ids, and counts entries and terms from the beginning again. So the contents are compared.
+the same ids, and counts entries, and on etcd also terms, from the beginning again. So the contents are
+compared.
 """
 
 from __future__ import annotations

@@ -108,6 +108,7 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
         words = recipe("recovery.md", "miniraft cluster restore").replace("backup.db", "b.db").split()
         output = miniraft(tmp_path, *words[2:]).stdout
         assert "etcdutl-py snapshot restore b.db --name=n3 --data-dir=cluster-data/n3.restored" in output
+        assert "a much higher revision and term" in output
         for number in range(3):
             member = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base + 2 * number}"
             assert shell(tmp_path, f"{member} {etcdctl} get a") == "a\n1\n"

@@ -41,7 +41,7 @@ class LostMajority(Drill):
             "more than the backup.",
             "There are two ways: a flag of etcd that makes a member forget the others, or a new snapshot of "
             "cp1, which needs no majority, and a restore. Unlike etcd, miniraft gives that snapshot only "
-            "with --consistency=s.",
+            "to its own tool: `etcdctl-py snapshot save --consistency=s FILE`.",
             "Add --force-new-cluster to the manifest, wait until etcd serves, and take the flag out again.",
         ]
 
