@@ -12,7 +12,6 @@ from miniraft.client import Client, prefix
 from miniraft.client import put as put_operation
 from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.server.keyspace import snapshot_stream
 from miniraft.storage.store import Bucket
 from tests.server.keyspace.lagging_follower import SMALL
@@ -24,25 +23,17 @@ from tests.support.waiting import eventually, run_with_timeout
 PAIRS = {b"key/%04d" % number: incompressible(1000, number) for number in range(1500)}
 
 
-def hold_threads(monkeypatch, store):
-    """Makes hashes and copies of a store wait, with their state of the file, until the returned event is set.
-
-    Those of other members go on, because the leader may be copying its store for a follower that lags.
-    """
+def hold_threads(monkeypatch):
+    """Makes hashes and copies wait, with their state of the file, until the returned event is set."""
     go_on, waiting, real = threading.Event(), [], CommittedState._hash
 
     def held(state, **options):
-        if state._name == store.name:
-            waiting.append(state)
-            go_on.wait(60)
+        waiting.append(state)
+        go_on.wait(60)
         return real(state, **options)
 
     monkeypatch.setattr(CommittedState, "_hash", held)
     return go_on, waiting
-
-
-def get_last(server):
-    return server.node.member.keyspace.range(RangeRequest(key=max(PAIRS))).kvs
 
 
 def read_again_and_again(url, stop):
@@ -94,16 +85,15 @@ def test_all_readers_get_their_answers(tmp_path, monkeypatch, replacement):
             server = cluster.servers[cluster.followers()[0]]
             node, stop = server.node, threading.Event()
             await asyncio.to_thread(fill, server.client_urls[0])
-            await eventually(lambda: all(get_last(each) for each in cluster.servers.values()), "all keys")
             await as_asyncio(node.hash_store())
 
             backup = node.open_snapshot()
             saved, _ = await as_asyncio(backup.next())
             with monkeypatch.context() as patches:
-                go_on, waiting = hold_threads(patches, node._committer.store)
+                go_on, waiting = hold_threads(patches)
                 copy = node._committer.copy_to(tmp_path / "for a follower", check=True)
                 readers = [as_asyncio(node.hash_store()), asyncio.ensure_future(copy)]
-                await eventually(lambda: len(waiting) == 2, lambda: f"a hash and a copy, not {waiting}")
+                await eventually(lambda: len(waiting) == 2)
             reading = asyncio.to_thread(read_again_and_again, server.client_urls[0], stop)
             readers.append(asyncio.ensure_future(reading))
             try:
