@@ -298,6 +298,8 @@ class RealDiskHarness(Harness):
 
 @pytest.mark.real_time
 def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
+    # After a slow sync, everything is written in the thread. This machine's disk must not decide that.
+    monkeypatch.setattr("miniraft.datadir.log_writer._SLOW_SYNC_SECONDS", float("inf"))
     in_thread = []
     original = LogWriter._append_and_sync
     monkeypatch.setattr(

@@ -55,6 +55,7 @@ def all_stages() -> list[Stage]:
         "haproxy",
         "nginx",
         "openssl",
+        "promtool",
         "strace",
         "traefik",
         "unshare",
