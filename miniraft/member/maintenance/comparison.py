@@ -228,13 +228,11 @@ class Comparison:
         """Waits a while for the voters that have not answered; returns True once it has logged a warning."""
         if not self._is_patience_over() and not self._voters.issubset(testimonies):
             return False
-        hashes = [said.tables for said in testimonies.values() if said.tables is not None]
-        by_table = zip(TableHashes._fields, zip(*hashes, strict=True), strict=True)
         self._service.host.log(
             "warn",
             "the members' users, leases or alarms differ, and no majority agrees",
             cause="data-differs",
-            tables=[table for table, values in by_table if len(set(values)) > 1],
+            tables=_differing_tables(testimonies),
             fix=f"start the members that are down. If all members are running, see {PROCEDURE}",
         )
         return True
@@ -283,7 +281,12 @@ def _do_keys_differ(testimonies: Testimonies) -> bool:
 
 
 def _do_tables_differ(testimonies: Testimonies) -> bool:
-    return len({testimony.tables for testimony in testimonies.values()} - {None}) > 1
+    return bool(_differing_tables(testimonies))
+
+
+def _differing_tables(testimonies: Testimonies) -> list[str]:
+    hashes = [said.tables for said in testimonies.values() if said.tables is not None]
+    return [table for table in TableHashes._fields if len({getattr(each, table) for each in hashes}) > 1]
 
 
 def _are_tables_open(testimonies: Testimonies, verdict: Verdict) -> bool:
@@ -301,6 +304,7 @@ def log_difference(service: Service, testimonies: Testimonies, differing: Iterab
         revision=testimonies[service.member.member_id].keys.revision,
         differing=sorted(map(service.name_of, differing)),
         hashes={service.name_of(peer): f"{said.keys.hash:08x}" for peer, said in testimonies.items()},
+        tables=_differing_tables(testimonies),
     )
 
 

@@ -475,6 +475,13 @@ def test_a_password_differs_although_the_auth_revisions_are_equal():
     assert outcomes(with_passwords("axa")) == "axa"
 
 
+def test_the_log_names_the_table_that_differs_because_the_hashes_of_the_keys_are_equal():
+    cluster = with_passwords("axa")
+    begin(cluster, cluster.nodes[0])
+    (line,) = logged(cluster.nodes[0], "error")
+    assert (line["differing"], line["tables"]) == (["n2"], ["users"])
+
+
 def test_passwords_that_each_member_of_etcd_has_salted_cause_a_warning_and_nothing_else():
     cluster = with_passwords("abc")
     may_serve, _ = begin(cluster, cluster.nodes[0])
