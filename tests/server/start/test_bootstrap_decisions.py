@@ -20,9 +20,11 @@ from miniraft.storage.store import Bucket
 from tests.server.start.starting_member import StartingMember
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_ports
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, single_config
 from tests.support.slow_peers import busy_peer, fake_peer, paused_process
 from tests.support.store_commits import commit_all
+from tests.support.waiting import run_with_timeout
 
 pytestmark = pytest.mark.real_time
 
@@ -140,8 +142,8 @@ def test_a_late_member_is_not_kept_out_of_a_cluster_with_a_leader_by_a_paused_pe
         finally:
             await cluster.__aexit__()
 
-    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
-    asyncio.run(scenario())
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 3600)
+    run_with_timeout(scenario(), PATIENCE_SECONDS)
 
 
 def test_a_slow_member_may_still_form_the_cluster_that_the_others_have_formed(tmp_path):
