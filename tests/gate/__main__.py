@@ -44,8 +44,10 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
     say(f"\n{table(results, time.monotonic() - began)}")
     if all(result.has_passed for result in results):
         return 0
-    say("The output of each failed stage ends with its failed tests. Their logs are in build/failures.")
-    say("With --resume, the stages that have passed are left out until a file changes.")
+    say(
+        "With --resume, the stages that have passed are left out until a file changes. "
+        "The reports and logs of failed tests are in build/failures."
+    )
     return 1
 
 

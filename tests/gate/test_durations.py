@@ -29,10 +29,10 @@ def test_the_record_keeps_what_did_not_run_and_drops_what_is_quick_or_gone(tmp_p
 def test_a_run_with_workers_notes_the_tests_that_passed(tmp_path):
     (tmp_path / "conftest.py").write_text("from tests.conftest import pytest_configure")
     (tmp_path / "test_new.py").write_text(
-        "import pytest, time\ndef test_a(): time.sleep(0.1)\ndef test_b(): pytest.skip()"
+        "import pytest, time\n@pytest.mark.slow\ndef test_a(): time.sleep(0.1)\ndef test_b(): pytest.skip()"
     )
     environment = os.environ | {"PYTHONPATH": str(durations.ROOT)}
-    subprocess.run([sys.executable, "-m", "pytest", "-n1"], cwd=tmp_path, env=environment, check=True)
+    subprocess.run([sys.executable, "-m", "pytest", "-n1", "."], cwd=tmp_path, env=environment, check=True)
     noted = json.loads((tmp_path / ".pytest_cache/v/miniraft/durations").read_text())
     assert list(noted) == ["test_new.py::test_a"]
     assert noted["test_new.py::test_a"] >= 0.1

@@ -11,7 +11,7 @@ import pytest
 import miniraft
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.layout import keyspace_file
-from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
+from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest
 from miniraft.storage.store import Bucket
 from miniraft.tools.doctor.logs.table import LINES, MESSAGES
 from tests.support.certificates import CertificateAuthority
@@ -42,9 +42,12 @@ FAILING_TASK = """
 from miniraft.server.start.early_warnings import EarlyWarnings
 EarlyWarnings.run = lambda *_: 1 / 0
 """
-NO_PATIENCE = """
-from miniraft.api.admission import monitor
-monitor._OVERLOAD_WAIT_MS = 0
+# Otherwise it would depend on the machine whether a client can send faster than the member serves.
+SLOW_READS = """
+import time
+from miniraft.storage.keyspace.keyspace import Keyspace
+real_range = Keyspace.range_if_small
+Keyspace.range_if_small = lambda *arguments, **options: time.sleep(0.01) or real_range(*arguments, **options)
 """
 COUNTING_MEMBERS = """
 import gc
@@ -161,13 +164,13 @@ def test_followers_that_receive_only_heartbeats(processes, causes):
 @shows("overloaded")
 def test_a_member_whose_requests_wait(processes, causes):
     def send_a_burst():
-        put = member.channel.unary_unary("/etcdserverpb.KV/Put")
-        request = PutRequest(key=b"burst").SerializeToString()
-        for call in [put.future(request, timeout=PATIENCE_SECONDS) for _ in range(2000)]:
+        get = member.channel.unary_unary("/etcdserverpb.KV/Range")
+        request = RangeRequest(key=b"a", range_end=b"z", serializable=True).SerializeToString()
+        for call in [get.future(request, timeout=PATIENCE_SECONDS) for _ in range(400)]:
             call.exception()
 
     member = processes.new("m1")
-    plant(member, NO_PATIENCE)
+    plant(member, SLOW_READS)
     serving([member])
     wait_for(causes, member, meanwhile=send_a_burst)
 
