@@ -158,7 +158,8 @@ def test_followers_that_receive_only_heartbeats(processes, causes):
     serving(members)
     for fault in faults:
         fault.touch()
-    wait_for(causes, *members, meanwhile=lambda: try_to_write(members[0]))
+    # A write through the follower would be lost on its way, and the leader would have no entries to send.
+    wait_for(causes, *members, meanwhile=lambda: [try_to_write(member) for member in members])
 
 
 @shows("overloaded")
