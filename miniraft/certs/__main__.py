@@ -58,7 +58,7 @@ def instructions(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
             yield f"  --{flag}" + (f"={shlex.quote(str(file))}" if file else "")
     for client in (leaf for leaf in leaves if not leaf.hosts):
         yield ""
-        yield f"etcdctl as {client.common_name}:"
+        yield f"etcdctl as {client.common_name or 'the user that you give in --user'}:"
         for name, value in client_environment(absolute, client.file).items():
             yield f"  export {name}={shlex.quote(value)}"
 
@@ -82,6 +82,12 @@ def warn(message: str) -> None:
 )
 @click.option("--client-cn", help="Common name (the etcd user) of client.crt. Default: as it is, or root.")
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
+@click.option(
+    "--no-common-name",
+    is_flag=True,
+    help="Give the certificates of --client no common name. They then name no user, and their clients log "
+    "in with a password. With authentication, the JSON API accepts no other certificate.",
+)
 @click.option("--days", default=365, show_default=True, help="Validity of the certificates, in days.")
 @click.option("--ca-days", default=3650, show_default=True, help="Validity of the two CAs, in days.")
 @click.option("--owner", metavar="UID:GID", help="Make this user and group own the files (requires root).")
@@ -108,6 +114,7 @@ def command(
     members: tuple[str, ...],
     client_cn: str | None,
     clients: tuple[str, ...],
+    no_common_name: bool,
     days: int,
     ca_days: int,
     owner: str | None,
@@ -128,6 +135,7 @@ def command(
         ca_days=ca_days,
         renew=renew,
         new_keys=new_keys,
+        no_common_name=no_common_name,
     )
     outcomes = make(CertificateDirectory(directory, parse_owner(owner) if owner else None), request, warn)
     if not quiet:

@@ -74,7 +74,7 @@ def make_leaf(
     Without an issuer it is self-signed. Its subject is then an organization, as in etcd, because a common
     name would be treated as a user name. Kubernetes takes `organization` as the user's group.
     """
-    name = _name(common_name)
+    name = _name(common_name) if common_name else x509.Name([])
     if organization:
         name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, organization), *name])
     if issuer is None:

@@ -37,6 +37,7 @@ class Request(NamedTuple):
     ca_days: int = 3650
     renew: bool = False  # replace certificates that expire soon or lack a host
     new_keys: tuple[str, ...] = ()  # replace these keys and certificates: a member's name, or client-NAME
+    no_common_name: bool = False  # for `extra_clients`, which then log in with a password
 
 
 class Leaf(NamedTuple):
@@ -47,7 +48,7 @@ class Leaf(NamedTuple):
 
     file: str  # without the extension
     holder: str  # as in `Request.new_keys`
-    common_name: str
+    common_name: str  # empty for a client whose certificate names no user
     ca: str = "ca"
     hosts: tuple[str, ...] = ()  # a client has none
     dropped_hosts: tuple[str, ...] = ()  # which only the existing certificate covers
@@ -80,7 +81,9 @@ def _named(request: Request, existing: Existing) -> Iterator[Leaf]:
     elif request.members:
         yield _of_client("client", existing)
     for name in dict.fromkeys(request.extra_clients):
-        yield _of_client(f"client-{name}", existing)
+        leaf = _of_client(f"client-{name}", existing)
+        is_new = existing.get(leaf.file) is None
+        yield leaf._replace(common_name="") if request.no_common_name and is_new else leaf
 
 
 def _found(file: str, existing: Existing) -> Leaf:
@@ -95,8 +98,8 @@ def _found(file: str, existing: Existing) -> Leaf:
 
 def _of_client(file: str, existing: Existing) -> Leaf:
     names = existing.get(file)
-    default_name = "root" if file == "client" and names is None else file.removeprefix("client-")
-    return Leaf(file, file, (names and names.common_name) or default_name)
+    default_name = "root" if file == "client" else file.removeprefix("client-")
+    return Leaf(file, file, default_name if names is None else names.common_name)
 
 
 def _of_member(member: Member, side: str, existing: Existing) -> Leaf:
