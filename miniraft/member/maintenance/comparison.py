@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 _SLOWEST_PEER_FACTOR = 10  # a peer may take this many times as long for a hash as this member
 _SLOWEST_BYTES_PER_MS = 1000  # the speed at which a peer is expected to hash, at least
+_MAX_FIRST_TIMEOUT_MS = 300_000  # a peer that hangs holds up the end of a round for this long
 _MAX_TIMEOUT_MS = 3_600_000  # up to which the timeout is doubled for a peer that is slower still
 _START_PATIENCE_MS = 3000  # for peers that give no hash, beyond the time that a hash takes
 _ALARM_PATIENCE_MS = 10_000  # for a majority, once the voters are known to differ
@@ -61,7 +62,7 @@ class Comparison:
         self._told: set[tuple[int, int]] = set()  # members, with the id of their keyspace
         self._has_warned = False
         size_bytes = service.member.store.size_in_use_bytes()
-        self._timeout_ms = PEER_TIMEOUT_MS + size_bytes // _SLOWEST_BYTES_PER_MS
+        self._timeout_ms = min(PEER_TIMEOUT_MS + size_bytes // _SLOWEST_BYTES_PER_MS, _MAX_FIRST_TIMEOUT_MS)
 
     async def run(self) -> bool:
         """Returns True once a majority agrees with this member, and False if nothing can be compared."""

@@ -4,6 +4,9 @@ These tables have no history, so a peer can only report their present state, whi
 of the member that asks. That member therefore records each state that its own tables pass through during the
 comparison. Say it asks at entry 10, and a peer answers at entry 14. Once the member has applied entry 14 too,
 the peer's hash must be among those that it has recorded.
+
+Up to 3.4, each member of etcd hashed a password with a salt of its own, so the intact members of a migrated
+cluster store different bytes. Of a password that etcd may have hashed, only that fact is therefore compared.
 """
 
 from __future__ import annotations
@@ -13,10 +16,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
+from miniraft.pb.auth_pb2 import User
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from miniraft.member.member import Member
+
+_ETCDS_BCRYPT_PREFIX = b"$2a$"  # also that of miniraft up to 0.12.0
 
 
 class TableHashes(NamedTuple):
@@ -35,9 +41,17 @@ def hash_tables(member: Member) -> TableHashes:
 def _hash_users(member: Member) -> int:
     checksum: int = crc32c(b"%d %d" % member.authorization.version)
     for bucket in (Bucket.AUTH_USERS, Bucket.AUTH_ROLES):
-        for _name, record in member.store.scan(bucket):  # each record contains its name
+        for _name, stored in member.store.scan(bucket):  # each record contains its name
+            record = _without_etcds_salt(stored) if bucket is Bucket.AUTH_USERS else stored
             checksum = extend(checksum, b"%d %d %b" % (bucket, len(record), record))
     return checksum
+
+
+def _without_etcds_salt(record: bytes) -> bytes:
+    user = User.FromString(record)
+    if user.password.startswith(_ETCDS_BCRYPT_PREFIX):
+        user.password = _ETCDS_BCRYPT_PREFIX
+    return user.SerializeToString()
 
 
 def _hash_alarms(member: Member) -> int:

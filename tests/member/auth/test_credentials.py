@@ -126,7 +126,7 @@ def test_a_member_that_is_cut_off_waits_for_the_entry_of_a_token_until_the_timeo
 def test_passwords_are_hashed_as_etcd_does(member):
     async def scenario():
         hashed = await as_asyncio(member.credentials.hash_password("pä"))
-        assert hashed.startswith(b"$2a$04$")
+        assert hashed.startswith(b"$2b$04$")
         assert await as_asyncio(member.credentials.is_password("pä", hashed))
         assert not await as_asyncio(member.credentials.is_password("p", hashed))
         assert not await as_asyncio(member.credentials.is_password("", b""))

@@ -482,7 +482,18 @@ def test_the_log_names_the_table_that_differs_because_the_hashes_of_the_keys_are
     assert (line["differing"], line["tables"]) == (["n2"], ["users"])
 
 
-def test_passwords_that_each_member_of_etcd_has_salted_cause_a_warning_and_nothing_else():
+@pytest.mark.parametrize("salts", ["axa", "abc"])
+def test_passwords_that_each_member_of_etcd_has_salted_are_no_difference(salts):
+    cluster = with_passwords([f"$2a$10${salt}" for salt in salts])
+    assert outcomes(cluster) == "aaa"
+    assert not any(logged(node, level) for node in cluster.nodes for level in ("warn", "error"))
+
+
+def test_a_password_from_etcd_differs_from_one_that_has_replaced_it():
+    assert outcomes(with_passwords(["$2b$10$new", "$2a$10$old", "$2b$10$new"])) == "axa"
+
+
+def test_passwords_without_a_majority_cause_a_warning_and_nothing_else():
     cluster = with_passwords("abc")
     may_serve, _ = begin(cluster, cluster.nodes[0])
     assert may_serve.is_done
