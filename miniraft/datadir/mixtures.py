@@ -21,6 +21,7 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
+from miniraft.member.start.revision_bump import is_marked_by_force
 from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.store import Bucket
@@ -74,9 +75,11 @@ def find_mixture(root: Path, wal: Path, recovered: RecoveredLog, store: LmdbStor
     hidden = layout.default_log_directory(root)
     if any(hidden.glob("*.wal")) and not hidden.samefile(wal):
         return f"the keyspace was restored with the log in {hidden}, but --wal-dir is {wal}"
-    is_comparable = is_restored_lineage(identity.lineage) and not _may_have_been_compacted(store)
-    if is_comparable and restored_lineage(store) != identity.lineage:
-        return "the keyspace was restored from another backup than the log"
+    if is_restored_lineage(identity.lineage):
+        if not _may_have_been_compacted(store) and restored_lineage(store) != identity.lineage:
+            return "the keyspace was restored from another backup than the log"
+    elif identity.lineage and recovered.snapshot.index == RESTORED_INDEX and not is_marked_by_force(store):
+        return "the keyspace has just been restored, but the log is that of a forced cluster"
     return ""
 
 
@@ -95,7 +98,7 @@ def _is_just_restored(store: LmdbStore) -> bool:
 
 
 def _may_have_been_compacted(store: LmdbStore) -> bool:
-    """Whether a start may have changed the keyspace, by the compaction that --bump-revision N schedules."""
+    """Whether the compaction that --bump-revision N schedules is done. 0.12.0 did that before any entry."""
     scheduled = store.get(Bucket.META, SCHEDULED_COMPACTION_KEY)
     if scheduled is None or scheduled != store.get(Bucket.META, FINISHED_COMPACTION_KEY):
         return False

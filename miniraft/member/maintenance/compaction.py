@@ -10,17 +10,35 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.raft.state import SnapshotMetadata
+from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS, Thresholds
 
 if TYPE_CHECKING:
     from miniraft.member.config import MemberConfig
     from miniraft.raft.log import RaftLog
     from miniraft.raft.state import ConfigState
+    from miniraft.storage.store import Store
 
 
 _HOUR_MS = 3_600_000
 _SAMPLES_PER_INTERVAL = 10
 REVISION_INTERVAL_MS = 300_000
+
+
+def may_compact_at(position: SnapshotMetadata) -> bool:
+    """Whether a keyspace at this position may continue a compaction.
+
+    A restored one may not before its first entry, because until then its hash is what ties it to its log
+    (`datadir/mixtures.py`).
+    """
+    return position.term > FIRST_TERM
+
+
+def load_keyspace(store: Store, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> Keyspace:
+    """Returns the keyspace of a member's store. Raises StoreDamaged, ValueError."""
+    return Keyspace(store, thresholds, may_compact=may_compact_at(load_position(store)))
 
 
 class AutoCompaction:

@@ -81,6 +81,11 @@ def is_marked_for_bump(store: Store) -> bool:
     return store.get(Bucket.META, _MARK_KEY) is not None
 
 
+def is_marked_by_force(store: Store) -> bool:
+    """Whether the revision still has to be bumped because of a forced start, and not only of a restore."""
+    return load_number(store, Bucket.META, _MARK_KEY) > 0
+
+
 def apply_bump(state: StateMachine, request: BumpRevision) -> None:
     """Raises the revision, compacts all earlier ones, and removes the mark.
 

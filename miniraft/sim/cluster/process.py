@@ -18,6 +18,7 @@ from miniraft.errors import Code, KnownError, ServerStopped
 from miniraft.member.backpressure import Backpressure
 from miniraft.member.driver import Driver
 from miniraft.member.host import ASK_SPACE
+from miniraft.member.maintenance.compaction import load_keyspace
 from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
 from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.member.service import Service, ServiceSettings
@@ -28,7 +29,6 @@ from miniraft.sim.cluster.defragmentation import SimDefragmenter
 from miniraft.sim.cluster.network import Connections
 from miniraft.sim.cluster.variation import admission_limits
 from miniraft.sim.world import Violation
-from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.pauses import PauseRule
 
@@ -336,7 +336,7 @@ class Process(Driver):
             observer.installed(self._server, snapshot)
         if self._server.persistence.has_wrong_data:
             self.turn_clients_away()
-        self.member.snapshot_installed(snapshot, Keyspace(store, self.member.config.thresholds), store)
+        self.member.snapshot_installed(snapshot, load_keyspace(store, self.member.config.thresholds), store)
         self.wake()
 
     # Host -------------------------------------------------------------------------------------

@@ -2,14 +2,19 @@
 
 import shutil
 from contextlib import closing
+from random import Random
 
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.identity import read_identity, write_identity
+from miniraft.datadir.identity import read_identity, restored_lineage, write_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.layout import default_log_directory, keyspace_file
-from miniraft.raft.state import SnapshotMetadata
+from miniraft.member.config import MemberConfig
+from miniraft.member.start.bootstrap import RESTORED_INDEX
+from miniraft.member.start.restore import restore_member
+from miniraft.member.start.revision_bump import mark_for_bump
+from miniraft.raft.state import RaftConfig, SnapshotMetadata
 from miniraft.server.server import StartError, start_server
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.tools.migrate.restore import RestoreRequest, restore_snapshot
@@ -49,9 +54,9 @@ def refusal(root, **changes):
 def restore(tmp_path):
     """Returns a function that restores one of two backups, "5" or "6", with the ids of `run_once`."""
 
-    def restore(name, backup="6", **options):
+    def restore(name, backup="6", others="", **options):
         snapshot = unpack(backup, tmp_path / "backups" / backup) / "snapshot.db"
-        own = {"initial_cluster": f"m1={PEER_URL}", "initial_advertise_peer_urls": PEER_URL}
+        own = {"initial_cluster": f"m1={PEER_URL}{others}", "initial_advertise_peer_urls": PEER_URL}
         restore_snapshot(RestoreRequest(snapshot, tmp_path / name, name="m1", **own, **options))
         return tmp_path / name
 
@@ -94,6 +99,13 @@ def test_a_restored_keyspace_in_a_directory_that_was_restored_from_another_backu
     assert "from another backup" in refusal(old)
 
 
+@pytest.mark.parametrize("others", ["", ",m2=http://127.0.0.1:2"], ids=["alone", "with a lost member"])
+def test_a_restored_keyspace_in_a_directory_that_was_restored_and_forced(restore, others):
+    old = run_once(restore("old", backup="5", others=others), force_new_cluster=True)
+    copy_keyspace(restore("restored"), old)
+    assert ("of a forced cluster" if others else "from another backup") in refusal(old)
+
+
 def test_a_restored_keyspace_that_was_tried_before_it_was_copied(tmp_path, restore):
     old = run_once(tmp_path / "old")
     write_identity(old, read_identity(old)._replace(is_established=True))  # as after its first seconds
@@ -123,7 +135,7 @@ def test_a_restored_directory_with_the_old_wal_dir(tmp_path, restore, was_restor
 @pytest.mark.parametrize("bump_revision", [None, 0, 1000])
 def test_a_restored_member_that_crashed_before_it_stored_its_first_entry_starts(restore, bump_revision):
     root = restore("restored", bump_revision=bump_revision)
-    # What a member stores while it waits for a leader
+    # What a member of 0.12.0 stores while it waits for a leader
     with closing(LmdbStore(keyspace_file(root))) as store:
         keyspace = Keyspace(store)
         store.commit_now()
@@ -134,3 +146,32 @@ def test_a_restored_member_that_crashed_before_it_stored_its_first_entry_starts(
     run_once(root)
     keyspace_file(root).write_bytes(waiting)
     run_once(root)
+
+
+@pytest.mark.parametrize("others", ["", ",m2=http://127.0.0.1:2"], ids=["alone", "with a lost member"])
+def test_a_forced_member_that_crashed_before_it_stored_its_first_entry_starts(restore, others):
+    root = restore("restored", others=others)
+    if others:
+        with closing(LmdbStore(keyspace_file(root))) as store:
+            mark_for_bump(store, RESTORED_INDEX)  # the forced start commits this before it changes the log
+            store.commit_now()
+    waiting = keyspace_file(root).read_bytes()
+    run_once(root, force_new_cluster=True)
+    keyspace_file(root).write_bytes(waiting)
+    run_once(root)
+
+
+def test_a_restored_member_compacts_nothing_while_it_waits_for_a_leader(restore):
+    """If it crashed with half of that done, its keyspace would look like that of another backup."""
+    root = restore("restored", others=",m2=http://127.0.0.1:2", bump_revision=1000)
+    directory = DataDirectory(root)
+    wal, recovered = directory.open_log()
+    with closing(wal), closing(directory.open_keyspace(recovered)) as store:
+        config = MemberConfig(recovered.metadata.cluster_id, RaftConfig(recovered.metadata.member_id))
+        member = restore_member(config, recovered, store, Random(1), first_request_id=1, now_ms=0)
+        for _ in range(10):
+            member.continue_compaction(1000)
+            store.commit_now()
+        assert member.keyspace.is_compacting
+        assert restored_lineage(store) == read_identity(root).lineage
+    directory.release()
