@@ -161,7 +161,7 @@ def _copy(path: Path, copy: Path) -> None:
             return
     raise FilesError(
         f"{path} changes faster than it can be copied, because its member is running",
-        "Open a snapshot of it instead: 'etcdctl snapshot save'",
+        "Open a snapshot of it instead: 'etcdctl-py snapshot save --consistency=s FILE'",
     )
 
 

@@ -2,11 +2,14 @@
 
 import json
 import os
+import re
+import time
 from functools import cache
 
 import pytest
 from google_crc32c import value as crc32c
 
+from miniraft.common.revision_clock import revision_at
 from miniraft.etcd_files.bolt.writer import packed, write_database
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.pb import rpc_pb2 as pb
@@ -210,3 +213,11 @@ def test_the_steps_are_those_of_the_platform(tmp_path, keys, said, unsaid):
         ]
     )
     assert (said in steps, unsaid in steps) == (True, False)
+
+
+@pytest.mark.real_time
+def test_the_steps_for_etcd_take_the_revision_from_the_clock(tmp_path):
+    earliest = revision_at(time.time())
+    _, report = rescued(directory(tmp_path / "data", log_of(b"/app")), "--lost=m1", "-o", tmp_path / "out.db")
+    (amount,) = set(re.findall(r"--bump-revision (\d+) --mark-compacted", str(report["steps"])))
+    assert earliest <= int(amount) + 2 <= revision_at(time.time())  # the snapshot is at revision 2

@@ -56,7 +56,7 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar:
             raise RescueError(
                 f"{changed.name} has changed meanwhile, so a member runs on this directory, and no second "
                 "one can start there. Stop it, or name a copy. "
-                "To save the data of a member that runs: 'etcdctl snapshot save'"
+                "To save the data of a member that runs: 'etcdctl-py snapshot save --consistency=s FILE'"
             )
 
 

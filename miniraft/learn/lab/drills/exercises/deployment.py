@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 FILE = "cp1/opt/backup/etcd.db"
 _BUMPED = 1_000_000  # no revision gets this high in a drill by itself
-_BUMPED_BY_MINIRAFT = 10**12  # it takes the revision from the clock; learners type smaller numbers
+_BUMP_RECIPE = "docs/operating/recovery.md#if-the-members-run-etcd"
 _KEY = b"/registry/deployments/default/web"
 _CACHING = (API_SERVER, CONTROLLER_MANAGER)
 _RESTART = "; ".join(f"miniraft drill restart {name}" for name in _CACHING)
@@ -56,7 +56,8 @@ class Deployment(Drill):
             "On a real cluster, a plain restore takes etcd's revision back. The API server and the "
             "controllers keep what they have seen in caches, and do not expect that. Here etcd is miniraft, "
             "which raises the revision by itself, but practise what etcd needs.",
-            "Either restore with --bump-revision 1000000000 --mark-compacted, or restart both afterwards: "
+            "Either restore with --bump-revision NUMBER --mark-compacted, with a number from the clock "
+            f"({_BUMP_RECIPE}), or restart both afterwards: "
             f"`miniraft drill restart {API_SERVER}`, and the same for {CONTROLLER_MANAGER}.",
         ]
 
@@ -64,8 +65,9 @@ class Deployment(Drill):
         return "\n".join(
             (
                 'echo "The higher revision makes Kubernetes drop its caches, so it needs no restart."',
+                f"REVISION=$(etcdutl snapshot status {FILE} | cut -d, -f2)",
                 f"etcdutl snapshot restore {FILE} --data-dir {RESTORED} \\",
-                "    --bump-revision 1000000000 --mark-compacted",
+                "    --bump-revision $(( ($(date +%s) - 1735689600) * 100000 - REVISION )) --mark-compacted",
                 POINT_THE_MANIFEST,
                 'export KUBECONFIG="$PWD/cp1/etc/kubernetes/admin.conf"',
                 "until kubectl scale deployment web --replicas=3; do sleep 1; done",
@@ -83,11 +85,12 @@ class Deployment(Drill):
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.judge.wait_for(self._expect_scaled, WAIT_SECONDS)
         achieved = "The Deployment is back, and Kubernetes has created its three pods."
-        if self._revision() < _BUMPED_BY_MINIRAFT:
+        if self._revision() < _BUMPED:
             return achieved
         return (
-            f"{achieved} miniraft has raised the revision for you. etcd does not: there, restore with "
-            "--bump-revision 1000000000 --mark-compacted, or restart the API server and the controllers."
+            f"{achieved} miniraft raises the revision even if you give no flag. etcd does not: there, "
+            f"restore with --bump-revision NUMBER --mark-compacted ({_BUMP_RECIPE}), or restart the API "
+            "server and the controllers."
         )
 
     def _revision(self) -> int:
