@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING
 from miniraft.raft import read_index, replication, succession
 from miniraft.raft.message import RequestVote, RequestVoteReply, VoteResult, is_granted
 from miniraft.raft.observation import (
+    HIGHER_TERM,
+    RAISING_TERM,
     ElectionStarted,
     LeaderChanged,
     LeaderElected,
@@ -216,7 +218,7 @@ def campaign_in(raft: Raft, term: int) -> None:
 
     Our addition, for a restored cluster. Terms need not be consecutive, so every rule of Raft still holds.
     """
-    become_follower(raft, term - 1, NO_MEMBER, "raising the term")
+    become_follower(raft, term - 1, NO_MEMBER, RAISING_TERM)
     campaign(raft, transfer=True)
 
 
@@ -400,7 +402,7 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
         return
     if result is None:
         if not pre_vote and message.term > raft.term:
-            become_follower(raft, message.term, NO_MEMBER, "higher term")
+            become_follower(raft, message.term, NO_MEMBER, HIGHER_TERM)
         result = _refusal_of_candidate(raft, message)
     if result is None:
         result = _granted_vote(raft)

@@ -68,13 +68,17 @@ class LeaderChanged(NamedTuple):
     previous_leader: int
 
 
+HIGHER_TERM = "higher term"
+RAISING_TERM = "raising the term"  # a leader does that once after each restore
+
+
 class SteppedDown(NamedTuple):
     """This leader or candidate became a follower."""
 
-    # The term in which the member now follows. After a "higher term", it had its role in an earlier one.
+    # The term in which the member now follows. After HIGHER_TERM, it had its role in an earlier one.
     term: int
     role: str
-    reason: str  # "higher term", "quorum lost", "leader found", "election lost", "removed", ...
+    reason: str  # one of the two above, or "quorum lost", "leader found", "election lost", "removed", ...
 
 
 class LogTruncated(NamedTuple):

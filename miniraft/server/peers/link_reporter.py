@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.http.http2.connection import CONNECTION_LOST
-from miniraft.server.peers.diagnosis import explain_failure
+from miniraft.server.peers.diagnosis import Evidence, evidence_in, explain_failure
 from miniraft.server.peers.handshake import TRANSIENT, PeerRefusal, RefusalKind, describe_member
 from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
@@ -48,6 +48,7 @@ class LinkReporter:
         self._explained_at = -math.inf  # when the cause of a failure was last known
         self._unconfirmed_since = math.inf  # since when the peer answers, but does not accept the call
         self._tls_causes: set[str] = set()  # those explained since the last connection
+        self._was_absent = False  # at the last diagnosis, nothing listened at the peer's URL
         self._warned_at: dict[str, float] = {}  # by cause
         self._working_url = ""  # of the last stream
 
@@ -57,6 +58,7 @@ class LinkReporter:
         self._logged_at = -math.inf
         self._working_url = route.url
         self._tls_causes.clear()
+        self._was_absent = False
         found = {} if route.is_by_name else {"found_at": route.connection.remote.host}
         self._log("info", "connected to peer", route.url, **found)
 
@@ -87,7 +89,7 @@ class LinkReporter:
             self._log_refusal(url, failure, is_repeated=failure.kind is outcome.previous_refusal)
         elif outcome.was_connected:
             self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
-        elif self._is_diagnosis_due(failure):
+        elif self._is_diagnosis_due(url, failure):
             await self._diagnose(outcome)
         else:
             return
@@ -114,19 +116,23 @@ class LinkReporter:
                 level, message, url, fallback_cause=f"refused-by-peer-{refusal.kind}", error=refusal.message
             )
 
-    def _is_diagnosis_due(self, failure: Exception) -> bool:
+    def _is_diagnosis_due(self, url: str, failure: Exception) -> bool:
         """Returns whether to diagnose a failed connection now, which is expensive and so rate-limited.
 
-        A new kind of TLS error is diagnosed at once: the last log line may only have said the peer is down.
+        A new kind of TLS error is diagnosed at once, and so is the first failure of a peer that has begun to
+        listen. The last log line may only have said that the peer is down.
         """
         cause = tls_cause(failure)
         is_new_tls_error = cause != UNEXPLAINED_HANDSHAKE and cause not in self._tls_causes
-        return is_new_tls_error or time.monotonic() - self._explained_at >= _DIAGNOSE_AGAIN_SECONDS
+        has_appeared = self._was_absent and evidence_in(url, failure) is Evidence.OTHER
+        is_overdue = time.monotonic() - self._explained_at >= _DIAGNOSE_AGAIN_SECONDS
+        return is_new_tls_error or has_appeared or is_overdue
 
     async def _diagnose(self, outcome: Outcome) -> None:
         url = outcome.url
         failure = outcome.failure
         self._tls_causes.add(tls_cause(failure))
+        self._was_absent = evidence_in(url, failure) is Evidence.NOTHING_LISTENS
         is_first_attempt = self._explained_at == -math.inf
         if is_first_attempt and isinstance(failure, ConnectionRefusedError):
             # Members that start together do not listen at the same instant. The next diagnosis warns.
