@@ -21,9 +21,14 @@ from miniraft.common.system import IS_LINUX
 _MAX_ROUNDS = 20  # a process of another user cannot be stopped, and may go on starting others
 
 
-def with_descendants(roots: set[int]) -> set[int]:
-    """Returns those of these processes that still run, with their children, grandchildren and so on."""
+def with_descendants(roots: set[int], *, apart_from: frozenset[int] = frozenset()) -> set[int]:
+    """Returns those of these processes that still run, with their children, grandchildren and so on.
+
+    The processes in `apart_from` are left out, with their descendants.
+    """
     parents = _parents() if roots else {}
+    for process in apart_from:
+        parents.pop(process, None)
     found: set[int] = set()
     generation = roots & parents.keys()
     while generation:
@@ -39,6 +44,25 @@ def exists(process: int) -> bool:
     except (ProcessLookupError, PermissionError):
         return False
     return True
+
+
+def is_in_our_group(process: int) -> bool:
+    """Whether a process gets the signals that are sent to this one's process group."""
+    try:
+        return os.getpgid(process) == os.getpgrp()
+    except (ProcessLookupError, PermissionError):
+        return False
+
+
+def reap_children(started: list[subprocess.Popen[bytes]]) -> None:
+    """Removes the zombies among this process's children. Those in `started` keep their exit codes."""
+    owners = {process.pid: process for process in started if process.returncode is None}
+    with suppress(ChildProcessError):  # there are no children
+        while ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if owner := owners.pop(ended.si_pid, None):
+                owner.poll()
+            else:
+                os.waitpid(ended.si_pid, 0)
 
 
 def send(processes: set[int], number: int) -> None:

@@ -7,11 +7,12 @@ import sys
 
 import pytest
 
-from etcdctl_py.process_tree import with_descendants
+from etcdctl_py.process_tree import exists, with_descendants
 from miniraft.client import prefix
 from miniraft.testing import Etcd, EtcdCluster
 from tests.support.etcdctl import running
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.requirements import needs_linux
 from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.real_time
 
 # A shell with a child that does the work. Both print their ids.
 WORK = "sh -c '{trap} echo $PPID $$ working; for n in $(seq 1200); do sleep 0.1; done'; echo after"
+LOOP = "for n in $(seq 1200); do sleep 0.1; done"
 REPORTING = 'trap "echo asked to end" TERM;'
 
 
@@ -94,3 +96,68 @@ def test_the_command_can_use_the_terminal(etcd):
         terminal.expect("got hello")
         terminal.press(b"\x03")
         assert terminal.finish() == 7
+
+
+@needs_linux("only Linux lets a process adopt orphans")
+@pytest.mark.parametrize("ending", ["Ctrl-C", "the shell is killed"])
+def test_the_lock_is_held_until_the_orphans_of_an_interrupted_command_have_ended(etcd, ending):
+    # The subshell ends at once, so the worker is an orphan before any signal. It ignores SIGINT.
+    worker = f"sh -c '{REPORTING} echo $0 $$ working; for n in $(seq 1200); do sleep 0.1; done' $$"
+    script = f"({worker} &); {LOOP}"
+    words = ("--endpoints", etcd.endpoint, "lock", ending, "--", "sh", "-c", script)
+    with Terminal(sys.executable, "-m", "etcdctl_py", *words) as terminal:
+        shell, orphan = map(int, terminal.expect("working").split()[-2:])
+        if ending == "Ctrl-C":
+            terminal.press(b"\x03")
+        else:
+            os.kill(shell, signal.SIGKILL)
+        terminal.expect("asked to end")
+        assert etcd.client.get_range(prefix(ending))
+        os.kill(orphan, signal.SIGKILL)
+        assert terminal.finish() == 255
+    assert not etcd.client.get_range(prefix(ending))
+
+
+@needs_linux("only Linux lets a process adopt orphans")
+def test_an_orphan_is_reaped_and_a_daemon_outlives_a_command_that_ends_by_itself(etcd, tmp_path):
+    script = (
+        f"trap 'exit 0' ALRM; echo $$; (sleep 120 & echo $!); (sleep 120 & echo $!); echo working; {LOOP}"
+    )
+    with working(tmp_path, etcd.endpoint, script) as (run, _):
+        shell, orphan, daemon = map(int, run.out.split()[:3])
+        assert orphan in with_descendants({run.process.pid})
+        os.kill(orphan, signal.SIGKILL)
+        until(lambda: not exists(orphan), "the end of the zombie")
+        os.kill(shell, signal.SIGALRM)
+        assert run.process.wait(PATIENCE_SECONDS) == 0
+        assert with_descendants({daemon})
+        os.kill(daemon, signal.SIGKILL)
+
+
+# Counts each SIGINT, even if two come before Python runs a handler, and exits with the count at SIGUSR1.
+COUNTING = """
+import os, signal, sys
+if sys.argv[1] == "own":
+    os.setpgid(0, 0)
+numbers, count = {signal.SIGINT, signal.SIGUSR1}, 0
+signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+print(os.getppid(), "ready", flush=True)
+while signal.sigwait(numbers) == signal.SIGINT:
+    count += 1
+    print("interrupted", flush=True)
+sys.exit(count)
+"""
+
+
+@pytest.mark.parametrize(("sender", "group"), [("terminal", "same"), ("terminal", "own"), ("kill", "same")])
+def test_in_a_terminal_the_command_gets_an_interrupt_exactly_once(etcd, sender, group):
+    words = ("--endpoints", etcd.endpoint, "lock", "once", "--", sys.executable, "-c", COUNTING, group)
+    with Terminal(sys.executable, "-m", "etcdctl_py", *words) as terminal:
+        wrapper = int(terminal.expect("ready").split()[-1])
+        if sender == "terminal":
+            terminal.press(b"\x03")
+        else:
+            os.kill(wrapper, signal.SIGINT)
+        terminal.expect("interrupted")
+        os.kill(wrapper, signal.SIGUSR1)
+        assert terminal.finish() == 1
