@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft.cli.command import command
@@ -18,6 +17,7 @@ from miniraft.common.system import WAIT_SLICE_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from contextlib import AbstractContextManager
     from queue import SimpleQueue
 
     from miniraft.cli.invocation import Invocation
@@ -255,21 +255,13 @@ def _run_for(call: Invocation, words: list[str], event: pb.Event) -> None:
         raise SilentExit(1)
 
 
-@contextmanager
-def _deferring_interrupt(call: Invocation) -> Iterator[None]:
+def _deferring_interrupt(call: Invocation) -> AbstractContextManager[None]:
     """Lets a command clean up after Ctrl-C, which it gets from the terminal too. A second one kills it."""
     import signal
 
-    if not call.console.uses_process_streams or not callable(handler := signal.getsignal(signal.SIGINT)):
-        yield
-        return
-    signal.signal(signal.SIGINT, lambda *_: signal.signal(signal.SIGINT, handler))
-    try:
-        yield
-    finally:
-        was_interrupted = signal.signal(signal.SIGINT, handler) is handler
-    if was_interrupted:
-        handler(signal.SIGINT, None)
+    from miniraft.common.stopping import deferring
+
+    return deferring([signal.SIGINT] if call.console.uses_process_streams else [])
 
 
 # --interactive --------------------------------------------------------------------------------

@@ -104,7 +104,7 @@ class Console:
     def progress(self, label: str, *, has_bar: bool = False) -> Progress:
         """Returns a `Progress` that reports long work on this console's standard error.
 
-        With `has_bar`, a terminal also gets a progress bar.
+        `has_bar` adds the time that is left, and on a terminal a bar.
         """
         from miniraft.common.progress import Progress
 
@@ -119,19 +119,13 @@ class Console:
         if self.is_read_by_script or not (self.uses_process_streams and self.stderr.isatty()):
             yield
             return
-        shown = []
-
-        def show() -> None:
-            shown.append(sys.stderr.write(text))
-            sys.stderr.flush()
+        from miniraft.common.progress import terminal_line
 
         try:
-            with calling_after(_NOTICE_AFTER_SECONDS, show):
+            with calling_after(_NOTICE_AFTER_SECONDS, lambda: terminal_line.show(text)):
                 yield
         finally:
-            if shown:
-                sys.stderr.write(f"\r{' ' * len(text)}\r" if IS_WINDOWS else "\r\x1b[K")
-                sys.stderr.flush()
+            terminal_line.erase()
 
     def read_password(self, prompt: str) -> str:
         """Prompts for a password: hidden on a terminal, otherwise as one line of standard input.

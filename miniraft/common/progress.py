@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 OnProgress = Callable[[int, int], None]  # takes the units that are done, and their estimated total
 
 _TERMINAL_INTERVAL_SECONDS, _PLAIN_INTERVAL_SECONDS = 0.2, 10.0
+_ESTIMATED_FROM = 0.03  # of the work
+_STAGED_UNITS = 10_000
 
 
 def no_progress(_done: int, _total: int) -> None:
@@ -27,6 +30,18 @@ def percent(done: int, total: int) -> int:
 def show_step(text: str) -> None:
     """Says on standard error which step of long work begins."""
     _write(f"{text} ...\n")
+
+
+@contextmanager
+def saying_if_stopped(outcome: str) -> Iterator[None]:
+    """Tells the outcome if a signal ends the block. Otherwise "100%" could stay a terminal's last word."""
+    try:
+        yield
+    except (KeyboardInterrupt, SystemExit):
+        if terminal_line.was_used:
+            with suppress(OSError):  # the terminal may be gone
+                _write(f"Interrupted. {outcome}\n")
+        raise
 
 
 class AtIntervals:
@@ -49,11 +64,12 @@ class Progress:
     """Shows "label: 40%" on standard error. Use it in a `with` statement, which ends the line.
 
     On a terminal the line is updated in place. Elsewhere a new line is written every ten seconds, so short
-    work prints nothing. `write_line`, if given, receives those lines instead.
+    work prints nothing. `write_line`, if given, receives those lines instead. `has_bar` adds the
+    time that is left, and on a terminal a bar.
     """
 
     def __init__(
-        self, label: str, write_line: Callable[[str], object] | None = None, *, has_bar: bool = False
+        self, label: str = "", write_line: Callable[[str], object] | None = None, *, has_bar: bool = False
     ) -> None:
         from threading import Lock
 
@@ -66,6 +82,8 @@ class Progress:
             if self._is_terminal
             else AtIntervals(_PLAIN_INTERVAL_SECONDS, self._show, _PLAIN_INTERVAL_SECONDS)
         )
+        self._started = time.monotonic()
+        self._staged = 0.0  # the share of the work that belongs to the stages so far
         self._is_complete = False  # 100 % has been shown
         self._lock = Lock()  # several threads may do the work
 
@@ -78,14 +96,33 @@ class Progress:
             elif not was_complete:
                 self._show(done, total)
 
+    def stage(self, label: str, share: float) -> OnProgress:
+        """Begins a stage of the work, and returns its callback. The percentage never goes back.
+
+        The stage takes `share` of the work that remains, which leaves room for stages that are repeated.
+        """
+        start = reached = self._staged
+        length = share * (1 - start)
+        self._label, self._staged = label, start + length
+
+        def report(done: int, total: int) -> None:
+            nonlocal reached
+            reached = max(reached, start + length * min(1, done / max(1, total)))
+            self(round(reached * _STAGED_UNITS), _STAGED_UNITS)
+
+        return report
+
     def _show(self, done: int, total: int) -> None:
         text = f"{self._label}: {percent(done, total)}%"
+        if self._has_bar and 0 < _ESTIMATED_FROM * total <= done < total:
+            seconds = round((time.monotonic() - self._started) * (total - done) / done)
+            text += f", about {seconds // 60}:{seconds % 60:02} left" if seconds else ""
         if self._is_terminal:
             if self._has_bar:
                 text = f"[{'#' * (percent(done, total) // 5):<20}] {text}"
-            _line.show(text)
+            terminal_line.show(text)
             if done >= total:
-                _line.end()
+                terminal_line.end()
         else:
             self._write_line(text)
 
@@ -94,9 +131,9 @@ class Progress:
 
     def __exit__(self, error_type: object, *_: object) -> None:
         if self._is_terminal and error_type:
-            _line.end()  # it shows how far the work got
+            terminal_line.end()  # it shows how far the work got
         elif self._is_terminal:
-            _line.erase()
+            terminal_line.erase()
 
 
 class _TerminalLine:
@@ -104,8 +141,10 @@ class _TerminalLine:
 
     def __init__(self) -> None:
         self._width = 0
+        self.was_used = False
 
     def show(self, text: str) -> None:
+        self.was_used = True
         _write(f"\r{text.ljust(self._width)}")
         self._width = len(text)
 
@@ -120,7 +159,7 @@ class _TerminalLine:
             _write("\r")
 
 
-_line = _TerminalLine()
+terminal_line = _TerminalLine()
 
 
 def _write(text: str) -> None:

@@ -7,12 +7,12 @@ import contextlib
 import ipaddress
 import os
 import shlex
-import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.stopping import stop_signals
 from miniraft.local.state import ClusterError
 from miniraft.view.cutter import ViewCutter
 from miniraft.view.model import partitions
@@ -72,7 +72,7 @@ async def _started(source: Remote) -> AsyncIterator[None]:
 async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None:
     ViewCutter(source).attach()
     stop, loop = asyncio.Event(), asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in stop_signals():
         loop.add_signal_handler(number, stop.set)
     async with contextlib.AsyncExitStack() as stack:
         warning = ""

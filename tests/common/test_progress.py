@@ -40,3 +40,21 @@ def test_a_step_covers_the_unfinished_line_of_the_one_before(clock, capsys, monk
         checking(0, 4)
         copying(4, 4)
     assert capsys.readouterr().err == "\rchecking: 0%\rcopy: 100%  \n"
+
+
+def test_one_bar_goes_through_all_stages_with_the_time_left(clock, capsys, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with Progress(has_bar=True) as bar:
+        reading = bar.stage("reading", 0.5)
+        for clock.now, done in ((1, 1), (30, 50), (31, 10)):
+            reading(done, 100)
+        writing = bar.stage("writing", 1)
+        for clock.now, done in ((60, 1), (70, 3)):
+            writing(done, 2)
+    assert [line.rstrip() for line in capsys.readouterr().err.split("\r")[1:]] == [
+        f"[{'':20}] reading: 0%",  # too early for an estimate
+        f"[{'#' * 5:20}] reading: 25%, about 1:30 left",
+        f"[{'#' * 5:20}] reading: 25%, about 1:33 left",  # it never goes back
+        f"[{'#' * 15:20}] writing: 75%, about 0:20 left",
+        f"[{'#' * 20}] writing: 100%",
+    ]

@@ -17,6 +17,7 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from tests.support.etcdctl import run_ours, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.terminal import Terminal
 from tests.support.waiting import until
 
 
@@ -148,12 +149,9 @@ def test_a_signal_stops_the_command_even_where_python_discards_exceptions(name):
 
 @pytest.mark.real_time
 def test_a_discarded_sigterm_that_acts_as_ctrl_c_stops_a_command_in_the_background():
-    as_rescue = """
-import signal
-signal.signal(signal.SIGINT, signal.SIG_IGN)
-signal.signal(signal.SIGTERM, signal.default_int_handler)
-"""
-    done = python(as_rescue + _SIGNAL_IN_A_FINALIZER, "SIGTERM")
+    in_background = "import signal; signal.signal(signal.SIGINT, signal.SIG_IGN)"
+    program = _SIGNAL_IN_A_FINALIZER.replace("stopping()", "stopping(KeyboardInterrupt)")
+    done = python(in_background + program, "SIGTERM")
     assert done.stdout == "cleaned up\n"
     assert done.stderr.endswith("KeyboardInterrupt\n")
 
@@ -219,4 +217,29 @@ def test_a_backup_whose_terminal_is_closed_removes_its_file(tmp_path):
         words = ("miniraft", "backup", ".", f"--endpoints={address}")
         done = python(_STOPPED_WHILE_WRITING, *words, cwd=tmp_path / "backups")
     assert done.returncode == -signal.SIGHUP, done.stderr
+    assert list((tmp_path / "backups").iterdir()) == []
+
+
+# Runs `miniraft`, which gets SIGTERM in a finalizer once it has downloaded a snapshot.
+_STOPPED_WHILE_VERIFYING = """
+import runpy, signal, time
+from miniraft.tools.backup import command
+class Interrupted:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+def verify(_):
+    Interrupted()
+    time.sleep(3600)
+command._verify = verify
+runpy.run_module("miniraft", None, "__main__")
+"""
+
+
+@pytest.mark.slow
+def test_a_backup_that_is_stopped_after_its_download_ends_and_says_that_nothing_was_saved(tmp_path):
+    with running_server(tmp_path, program=MINIRAFT) as address:
+        words = ("backup", str(tmp_path / "backups"), f"--endpoints={address}")
+        with Terminal(sys.executable, "-c", _STOPPED_WHILE_VERIFYING, *words) as terminal:
+            assert terminal.finish() == -signal.SIGTERM
+    assert terminal.text.splitlines()[-2:] == ["Saving: 100%", "Interrupted. No backup was saved."]
     assert list((tmp_path / "backups").iterdir()) == []

@@ -22,7 +22,7 @@ def has_test_keys(etcd):
 
 @pytest.mark.parametrize(
     ("command", "number", "code"),
-    [("perf", signal.SIGINT, -signal.SIGINT), ("datascale --load=m", signal.SIGTERM, 128 + signal.SIGTERM)],
+    [("perf", signal.SIGINT, -signal.SIGINT), ("datascale --load=m", signal.SIGTERM, -signal.SIGTERM)],
 )
 def test_after_a_signal(command, number, code, etcd, tmp_path):
     with running(tmp_path, "--endpoints", etcd.endpoint, "check", *command.split()) as run:

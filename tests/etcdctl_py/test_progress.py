@@ -36,7 +36,7 @@ def test_a_terminal_shows_that_a_response_is_pending():
         command = ("--endpoints", endpoint, "--command-timeout", "3s", "get", "k")
         with Terminal(sys.executable, "-m", "etcdctl_py", *command) as terminal:
             terminal.expect("No response yet; timeout after 3 s")
-            terminal.expect("\r\x1b[K")
+            terminal.expect(f"\r{' ' * 34}\r")
             terminal.expect("Error: ")
             assert terminal.finish() != 0
         assert b"No response yet" not in run_process(*command).err

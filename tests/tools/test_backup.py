@@ -216,7 +216,7 @@ def test_every_reports_an_outage_and_goes_on(member, tmp_path):
         run.wait_for(b"-rev2.db")
         until(lambda: names(target)[0].endswith(".part"), "the next snapshot")
         run.process.terminate()
-        assert run.process.wait() == 128 + signal.SIGTERM
+        assert run.process.wait() == -signal.SIGTERM
     assert len(backups_in(names(target))) == len(names(target))
 
 

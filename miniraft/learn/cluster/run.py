@@ -8,10 +8,10 @@ import fcntl
 import os
 import shlex
 import shutil
-import signal
 import sys
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.common.stopping import stop_signals
 from miniraft.learn.cluster.control import control_server
 from miniraft.local import layout as layouts
 from miniraft.local.cluster import LocalCluster
@@ -190,7 +190,7 @@ async def _run(
             supervisor.kill_all()  # second signal: do not wait for a clean shutdown
         stop.set()
 
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in stop_signals():
         loop.add_signal_handler(number, ask_to_stop)
     page = served_page(source, cluster.layout.directory, place, has_keys=has_keys)
     async with control_server(supervisor), page as notice:

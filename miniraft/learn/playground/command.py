@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from contextlib import suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.common.program import run_command
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.learn.playground.build import RUNTIME_PACKAGE, BuildError, build
 
 if TYPE_CHECKING:
@@ -89,11 +89,7 @@ def _serve(port: int, output: Path | None, pyodide: str) -> None:
                 f"port {port} cannot be used: {error.strerror}. If a playground is already running there, "
                 f"open http://127.0.0.1:{port}/; to use any free port: miniraft playground --port 0"
             ) from error
-        before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the files are removed
-        try:
-            with server, suppress(KeyboardInterrupt):
-                _build(directory, pyodide)
-                click.echo(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)")
-                server.serve_forever()
-        finally:
-            signal.signal(signal.SIGTERM, before)
+        with server, suppress(KeyboardInterrupt), cleaning_up_before_stopping(KeyboardInterrupt):
+            _build(directory, pyodide)
+            click.echo(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)")
+            server.serve_forever()

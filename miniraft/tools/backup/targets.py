@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
+from miniraft.cli.failure import CommandError, bad_arguments
 from miniraft.common import system
 from miniraft.common.shell_commands import install_command
 
@@ -190,7 +190,7 @@ class Bucket(Target):
     def _explaining(self, action: str) -> Iterator[None]:
         try:
             yield
-        except (CommandError, SilentExit):
+        except CommandError:
             raise
         except Exception as error:  # noqa: BLE001 (boto3's errors have no common class)
             cause = " ".join(str(error).split())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import shlex
-import signal
 from contextlib import ExitStack, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.common.program import run_command
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.terminal import printable
 from miniraft.common.urls import parse_url, reach_of
 from miniraft.etcd_files import FilesError
@@ -146,14 +146,12 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
     from miniraft.server.network.sockets import ListenError
     from miniraft.server.reporting import log
     from miniraft.tools.open.opening import fill
-    from miniraft.tools.open.serving import frozen_member, serve, stop_signals
+    from miniraft.tools.open.serving import frozen_member, serve
 
     os.umask(0o077)  # for a Unix socket, and the copies
-    for number in stop_signals():
-        signal.signal(number, signal.default_int_handler)  # so that the scratch directory is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
     log.configure("console", "error")
-    with ExitStack() as resources:
+    with cleaning_up_before_stopping(KeyboardInterrupt), ExitStack() as resources:
         try:
             listener = Listener(None, [url.text for url in urls])
             listener.bind()  # before the long work

@@ -8,7 +8,6 @@ expires, and it applies nothing. Only listed operations are served, so a new one
 from __future__ import annotations
 
 import asyncio
-import signal
 import time
 from dataclasses import replace
 from random import SystemRandom
@@ -18,6 +17,7 @@ from miniraft.api.application import ApiOptions, ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
 from miniraft.common.background import stop_after_callback_errors
+from miniraft.common.stopping import stop_signals
 from miniraft.common.tasks import InlineFuture
 from miniraft.common.version import CLUSTER_VERSION
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
@@ -70,12 +70,6 @@ async def _refuse_snapshot(*_arguments: object) -> NoReturn:
     raise EtcdError(
         Code.FAILED_PRECONDITION, "a partial history is no backup: 'miniraft rescue' saves what can be saved"
     )
-
-
-def stop_signals() -> list[signal.Signals]:
-    """Returns the signals that end the command. Under nohup, SIGHUP does not."""
-    is_hangup_ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    return [signal.SIGINT, signal.SIGTERM, *([] if is_hangup_ignored else [signal.SIGHUP])]
 
 
 def frozen_member(

@@ -6,6 +6,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from miniraft.common.progress import Progress
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.position import FIRST_TERM, store_position
 from miniraft.pb.lease_pb2 import Lease
@@ -15,7 +16,6 @@ from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULE
 from miniraft.storage.store import Bucket
 from miniraft.tools.replay import WORDS
 from miniraft.tools.rescue import RescueError
-from miniraft.tools.rescue.bar import Bar
 from miniraft.tools.rescue.evidence import Caveat, CaveatKind, revision_at
 from miniraft.tools.rescue.judging.diagnosis import diagnose
 from miniraft.tools.rescue.judging.foreign_pages import widen_gaps
@@ -101,14 +101,16 @@ class Outcome:
     roster: Roster
 
 
-def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: Bar | None = None) -> Outcome:
+def rescue(
+    given: Evidence, scratch: Path, release: Release | None = None, bar: Progress | None = None
+) -> Outcome:
     """Diagnoses each directory, and builds the best keyspace that the evidence allows in `scratch`.
 
     Blocks. Raises RescueError, OSError. `release` is the etcd that wrote the logs, if known.
     """
     evidence, bar = (
         replace(given, members=[member for member in given.members if not member.is_blank]),
-        bar or Bar(),
+        bar or Progress(write_line=lambda _line: None),
     )
     for database in (database for member in evidence.members for database in member.databases):
         widen_gaps(database, evidence.log)
@@ -214,7 +216,7 @@ def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
 
 
 def _build(
-    plan: Plan, evidence: Evidence, last_revision: int, root: Path, release: Release | None, bar: Bar
+    plan: Plan, evidence: Evidence, last_revision: int, root: Path, release: Release | None, bar: Progress
 ) -> Saved:
     with _scratch_directory(root) as directory, closing(directory.open_keyspace()) as store:
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import os
-import signal
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,12 +13,12 @@ import click
 
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
+from miniraft.common.progress import Progress, saying_if_stopped
 from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.terminal import printable
 from miniraft.etcd_files import FilesError
 from miniraft.tools.replay.command_line import explain, release_of, scratch_option
 from miniraft.tools.rescue import RescueError
-from miniraft.tools.rescue.bar import Bar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -145,7 +144,9 @@ def _declared(lost: str, outcome: Outcome) -> Loss:
 
 
 @contextmanager
-def _reading(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
+def _reading(
+    paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Progress
+) -> Iterator[Evidence]:
     from miniraft.etcd_files.snapshot.contents import SnapshotError
     from miniraft.tools.rescue.reading.gathering import gathered
 
@@ -173,7 +174,11 @@ def run(
     from miniraft.etcd_files.snapshot.export import write_snapshot
     from miniraft.tools.rescue.building import rescue
 
-    with TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch, closing(Bar()) as bar:
+    with (
+        saying_if_stopped("No snapshot was saved."),
+        TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch,
+        Progress(has_bar=True) as bar,
+    ):
         with _reading(paths, backups, Path(scratch), bar) as evidence:
             outcome = rescue(evidence, Path(scratch), release, bar)
         if outcome.saved and output:
@@ -206,7 +211,7 @@ def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scr
         )
     with (
         TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch,
-        closing(Bar()) as bar,
+        Progress(has_bar=True) as bar,
         _reading(paths, snapshots, Path(scratch), bar) as evidence,
     ):
         snapshot = next((state for backup in evidence.backups for state in backup.states[:1]), None)
@@ -253,7 +258,6 @@ def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path)
 def main(words: Sequence[str]) -> int:
     """Runs the command; returns the exit code."""
     os.umask(0o077)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch directory is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
     with cleaning_up_before_stopping():
         return run_command(command, "miniraft rescue", words, RescueError)

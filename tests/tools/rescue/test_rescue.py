@@ -130,15 +130,15 @@ def test_intact_files_have_their_owner_named(lives):
 
 @pytest.mark.real_time
 def test_a_long_rescue_shows_its_progress(lives, tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("miniraft.tools.rescue.bar._PLAIN_INTERVAL_SECONDS", 3600)
+    monkeypatch.setattr("miniraft.common.progress._PLAIN_INTERVAL_SECONDS", 3600)
     rescued(lives / "first")
     assert capsys.readouterr().err == ""
-    monkeypatch.setattr("miniraft.tools.rescue.bar._PLAIN_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr("miniraft.common.progress._PLAIN_INTERVAL_SECONDS", 0)
     rescued(lives / "first", "--output", tmp_path / "out.db")
-    shown = re.findall(r"^\[#* *\] (\d+)%.*: (.*)$", capsys.readouterr().err, re.MULTILINE)
-    percents = [int(percent) for percent, _ in shown]
+    shown = re.findall(r"^(.*): (\d+)%", capsys.readouterr().err, re.MULTILINE)
+    percents = [int(percent) for _, percent in shown]
     assert percents == sorted(percents)
-    assert (shown[0][1], shown[-1]) == ("reading a database", ("100", "writing"))
+    assert (shown[0][0], shown[-1]) == ("reading a database", ("writing", "100"))
 
 
 @pytest.mark.real_time

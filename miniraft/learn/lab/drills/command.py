@@ -7,7 +7,6 @@ import os
 import re
 import shlex
 import shutil
-import signal
 import sys
 import textwrap
 from pathlib import Path
@@ -17,6 +16,7 @@ import click
 
 from miniraft.common.program import run_command
 from miniraft.common.progress import show_step
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills import site as sites
 from miniraft.learn.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, NODE_VARIABLE
@@ -113,14 +113,13 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
     """
     from miniraft.learn.lab.drills.session import begin
 
-    for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
-        signal.signal(number, signal.default_int_handler)
     directory = sites.find_directory(data_dir)
     is_displaced = _loses_working_directory(directory)
     first_line = _first_line(directory, is_displaced=is_displaced)
     if is_displaced and directory.is_dir():
         os.chdir(directory)
-    site = begin(name, directory, base_port, show_step, cause)
+    with cleaning_up_before_stopping(KeyboardInterrupt):  # a half-prepared drill is stopped
+        site = begin(name, directory, base_port, show_step, cause)
     click.echo()
     _show_task(site)
     if is_displaced:

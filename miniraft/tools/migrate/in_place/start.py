@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import signal
-import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.common.progress import AtIntervals, percent
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.etcd_files.log.entries import ApplySettings
 from miniraft.member.identity.ids import format_id
 from miniraft.server.config import assembly
@@ -26,11 +25,11 @@ _PROGRESS_SECONDS = 2.0
 _SYSTEMD_PATIENCE = "EXTEND_TIMEOUT_USEC=90000000"  # its default timeout for a start, from now on
 
 
+@cleaning_up_before_stopping(SystemExit)  # removes the unfinished copy, and exits with 0 as a member does
 def migrate_at_start(config: ServerConfig) -> bool:
     """Migrates the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
     log.event("info", "migrating the data directory of an etcd", data_dir=config.data_directory)
     started = time.monotonic()
-    previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # removes the unfinished copy
     try:
         member = assembly.member_config(config, cluster_id=1, member_id=1)  # only its flags are needed
         taken = migrate_in_place(
@@ -49,8 +48,6 @@ def migrate_at_start(config: ServerConfig) -> bool:
             error=with_remedy(error, config.data_directory, config.wal_dir),
         )
         return False
-    finally:
-        signal.signal(signal.SIGTERM, previous)
     _report(taken, time.monotonic() - started)
     return True
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from miniraft.tools.rescue.bar import Bar
+    from miniraft.common.progress import Progress
     from miniraft.tools.rescue.evidence import Database
 
 _MAX_SNAP_FILE_BYTES = 256 << 20
@@ -37,7 +37,9 @@ _OF_A_NEW_VOLUME = ("member", "lost+found", "lock", "wal.tmp", "fixtures")
 
 
 @contextmanager
-def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
+def gathered(
+    paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Progress
+) -> Iterator[Evidence]:
     """Reads the data directories and backups, and yields what they hold, with the files still open.
 
     Archives are unpacked into `scratch`. Raises RescueError, SnapshotError, FilesError, OSError.
@@ -87,7 +89,7 @@ def _identity(place: Path) -> Path:
 class _Gatherer:
     """Finds, opens and reads the input files, each only once."""
 
-    def __init__(self, scratch: Path, opened: ExitStack, bar: Bar) -> None:
+    def __init__(self, scratch: Path, opened: ExitStack, bar: Progress) -> None:
         self.input_count = 1
         self.files: list[File] = []
         self.logs: list[LogFiles] = []
