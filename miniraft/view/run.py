@@ -10,6 +10,7 @@ import shlex
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.stopping import stop_signals
@@ -19,7 +20,7 @@ from miniraft.view.model import partitions
 from miniraft.view.model.state import partition_words
 from miniraft.view.sources.remote import Remote
 from miniraft.view.sources.tracker import MAX_FOLLOWED
-from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.terminal.plain import PlainOutput, make_private
 from miniraft.view.terminal.screen import Screen
 from miniraft.view.web.link import LinkFile
 
@@ -77,13 +78,15 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
     async with contextlib.AsyncExitStack() as stack:
         warning = ""
         link_file = _link_file(source.container)
+        if page and not link_file and not make_private(sys.stdout):
+            link_file = _file_at(_private_directory(stack) / "link", source.container)
         if page:
             from miniraft.view.web.server import serving
 
             await stack.enter_async_context(serving(source, _listen(page), link_file, has_keys=page.has_keys))
             warning = _warning(page, is_compose=source.offer.kind == "compose")
         elif link_file:  # another view serves the web UI, as under Compose
-            source.page_url = link_file.read()
+            source.page_url, source.link_path = link_file.read(), link_file.path
         if warning:
             sys.stderr.write(f"miniraft view: {warning}\n")
         output = Screen(source, stop.set, warning) if interactive else PlainOutput(source)
@@ -104,9 +107,20 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
 def _link_file(container: str) -> LinkFile | None:
     """Returns the file for the link that the variables name, if any. `container` runs a command there."""
     path = os.environ.get("MINIRAFT_LINK_FILE")
-    if not path:
-        return None
-    file = Path(path).absolute()
+    return _file_at(Path(path).absolute(), container) if path else None
+
+
+def _private_directory(stack: contextlib.AsyncExitStack) -> Path:
+    """Returns a directory that only this user can read, and that is removed when the view ends."""
+    try:
+        return Path(stack.enter_context(TemporaryDirectory(prefix="miniraft-view-")))
+    except OSError as error:
+        raise ClusterError(
+            f"cannot create a file for the web UI's link: {error.strerror}; name one in MINIRAFT_LINK_FILE"
+        ) from None
+
+
+def _file_at(file: Path, container: str) -> LinkFile:
     command = os.environ.get("MINIRAFT_LINK_COMMAND") or f"{container} cat {shlex.quote(str(file))}".lstrip()
     return LinkFile(file, command, os.environ.get("MINIRAFT_LINK_ADDRESS", ""))
 

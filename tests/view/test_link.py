@@ -6,8 +6,13 @@ import os
 import re
 import stat
 import subprocess
+import sys
+import threading
 import urllib.error
 import urllib.request
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import product
+from pathlib import Path
 from types import SimpleNamespace
 
 import aiohttp
@@ -16,12 +21,14 @@ import pytest
 from miniraft.local.state import ClusterError
 from miniraft.view.sources.source import Offer
 from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.web.guard import proof
 from miniraft.view.web.link import LinkFile, issue_link, secret_of
 from miniraft.view.web.locked import locked_page
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.free_ports import free_port, free_ports
 from tests.support.local_cluster import ENVIRONMENT, beside, hello_of, running
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 LINK = f"http://127.0.0.1:2378/?secret={'5a' * 16}"
 
@@ -107,7 +114,7 @@ def test_the_command_stays_text():
 def write_plain_output(log):
     with log.open("w") as stream:
         log.chmod(0o644)
-        with PlainOutput(SimpleNamespace(offer=Offer(), page_url=LINK), stream).shown():
+        with PlainOutput(SimpleNamespace(offer=Offer(), page_url=LINK, link_path="link"), stream).shown():
             pass
     return log.read_text().splitlines()[0]
 
@@ -123,6 +130,54 @@ def test_a_log_file_that_stays_open_to_others_does_not_get_the_secret(tmp_path, 
 
     monkeypatch.setattr(os, "fchmod", refuse)
     assert write_plain_output(tmp_path / "log") == "web url=http://127.0.0.1:2378/"
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_pipe_gets_the_name_of_a_private_file_instead_of_the_secret(tmp_path, is_named):
+    words = [sys.executable, "-m", "miniraft", "view", f"--endpoints=127.0.0.1:{free_port()}", "--listen=0"]
+    variables = {"TMPDIR": str(tmp_path), "MINIRAFT_LINK_FILE": str(tmp_path / "link") if is_named else ""}
+    with subprocess.Popen(words, env=ENVIRONMENT | variables, stdout=subprocess.PIPE, text=True) as viewer:
+        try:
+            assert re.fullmatch(r"web url=http://127\.0\.0\.1:\d+/\n", viewer.stdout.readline())
+            file = Path(viewer.stdout.readline().removeprefix("link file=").strip())
+            assert stat.S_IMODE(file.stat().st_mode) == 0o600
+            assert get(file.read_text().strip())[0] == 200
+        finally:
+            viewer.terminate()
+        assert "secret" not in viewer.stdout.read()
+    assert list(tmp_path.iterdir()) == ([file] if is_named else [])
+
+
+def test_a_proof_holds_only_for_its_secret_address_and_challenge():
+    proofs = {proof(*inputs) for inputs in product("ab", ("127.0.0.1:1", "127.0.0.1:2"), "cd")}
+    assert len(proofs) == 8
+
+
+@contextlib.contextmanager
+def another_program(port):
+    """Answers every request on the port, and yields the list of their paths and headers."""
+    requests = []
+
+    class Recorder(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(403)
+
+        def do_HEAD(self):
+            self.send_error(403)
+
+        def log_error(self, *_):
+            pass
+
+        def log_request(self, *_):
+            requests.append(f"{self.path} {self.headers}")
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Recorder) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield requests
+        finally:
+            server.shutdown()
 
 
 @pytest.mark.programs
@@ -148,8 +203,16 @@ def test_in_a_browser_the_page_leads_to_the_link_which_outlasts_a_restart(tmp_pa
         with running(tmp_path, *words) as cluster:
             assert link_of(cluster) == link
             wait_for_text(page, "#leads", "n1 leads in term")
+            page.get_by_role("link", name="Keys").wait_for()
             assert cluster.stop() == 0
+        with another_program(port) as requests:
+            wait_for_text(page, "#leads", "this link is out of date")
+            until(lambda: len(requests) >= 2, "a second attempt")
+        assert secret_of(link) not in "".join(requests)
+        until(lambda: "out of date" not in page.inner_text("#leads"), "the end of the other program")
         (tmp_path / "my cluster" / "link").unlink()
         with running(tmp_path, *words) as cluster:
+            wait_for_text(page, "#leads", "this link is out of date")
+            page.reload()
             wait_for_text(page, ".locked p", "The secret in this address is wrong or out of date")
             assert cluster.stop() == 0

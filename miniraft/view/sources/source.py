@@ -53,6 +53,7 @@ class Source:
         self.offer = offer
         self.observers: list[Callable[[list[ViewEvent]], None]] = []  # `advance` passes them the new events
         self.page_url = ""
+        self.link_path: Path | None = None  # the private file that has `page_url`
 
     def advance(self) -> None:
         """Lets the model record what has changed, and calls the observers."""

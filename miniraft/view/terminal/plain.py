@@ -12,8 +12,12 @@ UI, and is missing if that is turned off. A `status` line is printed
 whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. If all
 of them refuse the viewer, it is `ready leader=- term=0`. An event of the whole cluster has `-` as its member.
 
-The link has a secret. So if the lines go to a file, that file is first made private. If that fails, as for
-another user's file, the secret is left out.
+The link has a secret, so only a terminal or a private file gets all of it. A file is first made private. A
+pipe may lead anywhere, such as to a service's log. There the secret is left out, and the next line names a
+private file that has the link:
+
+    web url=http://127.0.0.1:2378/
+    link file=/home/ann/cluster-data/link
 """
 
 from __future__ import annotations
@@ -60,14 +64,16 @@ def agrees(view: ClusterView) -> bool:
     return have_started and view.alive == view.voters and len(leaders) == 1 and view.leader is not None
 
 
-def _make_private(stream: TextIO) -> bool:
-    """Takes away other users' access to a stream that is a file. Returns False if they keep it."""
+def make_private(stream: TextIO) -> bool:
+    """Takes away other users' access to a stream that is a file. Returns whether it may get a secret."""
     try:
         descriptor = stream.fileno()
     except io.UnsupportedOperation:
         return True  # it is in memory
     mode = os.fstat(descriptor).st_mode
-    if stat.S_ISREG(mode) and mode & 0o077:
+    if not stat.S_ISREG(mode):
+        return stream.isatty()
+    if mode & 0o077:
         try:
             os.fchmod(descriptor, mode & 0o700)
         except OSError:
@@ -94,8 +100,12 @@ class PlainOutput:
     def _write_members(self) -> None:
         for line in self._source.offer.opening_lines():
             self.line(line)
-        if link := self._source.page_url:
-            self.line(f"web url={link if _make_private(self._stream) else link.partition('?')[0]}")
+        link = self._source.page_url
+        if link and make_private(self._stream):
+            self.line(f"web url={link}")
+        elif link:
+            self.line(f"web url={link.partition('?')[0]}")
+            self.line(f"link file={self._source.link_path}")
 
     def changed(self, events: list[ViewEvent]) -> None:
         """Writes new events, and the status if it has changed."""

@@ -6,7 +6,8 @@ Any user can connect to 127.0.0.1, and browsers let any site send requests there
   A server that listens beyond loopback may be behind a forwarded port, so it takes any port and any IP
   address there, but no name other than `localhost`.
 - `Origin`, which browsers send with every POST and WebSocket, must be this page.
-- A GET must have the secret of the link (`link.py`), unless it asks for a script, a style or the icon.
+- A GET must have the secret of the link (`link.py`), unless it asks for a script, a style, the icon or a
+  `proof`. An open page asks for that before it reconnects, since another user may have taken the port.
 - A POST must have the token that only this page receives, over its WebSocket, which is such a GET. The token
   is new at each start, so that a page of an earlier start changes nothing.
 """
@@ -86,6 +87,16 @@ def refusal(
 def is_same_secret(given: str, secret: str) -> bool:
     """Compares a visitor's text with a secret, in a time that does not tell how much of it is right."""
     return hmac.compare_digest(given.encode("utf-8", "replace"), secret.encode())
+
+
+def proof(secret: str, host: str, challenge: str) -> str:
+    """Shows a page that this server knows the secret, without giving it away. `page/proof.js` checks it.
+
+    It holds only for the request's `Host`. Otherwise a program that has taken port 2378 could pass the page's
+    challenge on to this server, which has moved to another port.
+    """
+    message = f"{host.lower()} {challenge}".encode("utf-8", "replace")
+    return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 
 
 def protecting_headers(port: int, page: bytes, names: frozenset[str] = frozenset()) -> dict[str, str]:

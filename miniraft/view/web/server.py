@@ -1,8 +1,9 @@
 """Serves the web UI of a source: its files, a WebSocket and its requests. `session.py` has the messages.
 
-GET  /?secret=S        the HTML page; GET /NAME its scripts, styles and icon
-GET  /stream?secret=S  WebSocket: first {"type": "hello"} with the whole state, then each change
-POST /NAME             a request of the web UI; POST /keys/NAME one of its key browser, see `key_routes.py`
+GET  /?secret=S          the HTML page; GET /NAME its scripts, styles and icon
+GET  /stream?secret=S    WebSocket: first {"type": "hello"} with the whole state, then each change
+GET  /proof?challenge=C  shows an open page that this server knows its secret, see `guard.py`
+POST /NAME               a request of the web UI; POST /keys/NAME one of its key browser (`key_routes.py`)
 
 A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
 Those for keys only read, and are not remembered.
@@ -28,7 +29,7 @@ from miniraft.view.model.requests import BadRequest
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
 from miniraft.view.sources.live import LiveSource
 from miniraft.view.sources.member_client import MAX_WAITING_REQUESTS
-from miniraft.view.web.guard import is_same_secret, protecting_headers, refusal, valid_names
+from miniraft.view.web.guard import is_same_secret, proof, protecting_headers, refusal, valid_names
 from miniraft.view.web.key_routes import PATHS, KeyRoutes
 from miniraft.view.web.link import SECRET_PARAMETER, issue_link, secret_of
 from miniraft.view.web.locked import locked_page
@@ -96,6 +97,7 @@ class PageServer:
         application.on_shutdown.append(self._close_pages)
         for path in self._files:
             application.router.add_get(path, self._file)
+        application.router.add_get("/proof", self._proof)
         application.router.add_get("/stream", self._stream)
         for path in self._session.posts:
             application.router.add_post(path, self._once(partial(self._post, path)))
@@ -117,7 +119,7 @@ class PageServer:
         )
         if refused is not None:
             return _reply(refused.status, ok=False, message=refused.text)
-        is_public = request.path in self._files and request.path != "/"
+        is_public = request.path in (*self._files, "/proof") and request.path != "/"
         secret = request.query.get(SECRET_PARAMETER, "")
         if request.method != "POST" and not is_public and not is_same_secret(secret, self._secret):
             page = locked_page(self._link_command, has_secret=bool(secret))
@@ -141,6 +143,9 @@ class PageServer:
     async def _file(self, request: web.Request) -> web.StreamResponse:
         content, kind = self._files[request.path]
         return web.Response(body=content, content_type=kind, charset="utf-8")
+
+    async def _proof(self, request: web.Request) -> web.StreamResponse:
+        return web.Response(text=proof(self._secret, request.host, request.query.get("challenge", "")))
 
     async def _stream(self, request: web.Request) -> web.StreamResponse:
         if len(self._pages) >= MAX_PAGES:
@@ -265,6 +270,7 @@ async def serving(
         await web.SockSite(runner, listener).start()
         source.observers.append(server.changed)
         source.page_url = link
+        source.link_path = link_file.path if link_file else None
         yield
     finally:
         await runner.cleanup()
