@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniraft.client import Client, NotFoundError, PermissionDeniedError
+from miniraft.client import Client, NotFoundError, PermissionDeniedError, UnauthenticatedError, connection
 from miniraft.client import messages as pb
 from miniraft.client.leases import renewer
 from tests.support.certificates import CertificateAuthority
@@ -15,15 +15,17 @@ pytestmark = pytest.mark.real_time
 
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
 def connect(request, tmp_path_factory):
-    """Returns a client for a user. Its certificate names no user."""
+    """Returns a client for a user. Its certificate names no user, unless that is root's."""
     directory = tmp_path_factory.mktemp(request.param)
     ca = CertificateAuthority(directory)
-    own, machine = ca.issue("server"), ca.issue("machine")
+    own = ca.issue("server")
+    certificates = {name: ca.issue(name) for name in ("machine", "root")}
     tls = Tls(own.cert_file, own.key_file, ca.cert_file)
-    files = {"cacert": ca.cert_file, "cert": machine.cert_file, "key": machine.key_file}
 
-    def connect(user):
-        return Client(address, user=user, password="secret", timeout=PATIENCE_SECONDS, **files)
+    def connect(user, certificate="machine", password="secret"):
+        issued = certificates[certificate]
+        files = {"cacert": ca.cert_file, "cert": issued.cert_file, "key": issued.key_file}
+        return Client(address, user=user, password=password, timeout=PATIENCE_SECONDS, **files)
 
     flags = (*FAST_ELECTION, "--bcrypt-cost=4")
     with running_server(directory, *flags, program=PROGRAMS[request.param](), tls=tls) as address:
@@ -89,3 +91,28 @@ def test_a_real_refusal_is_still_reported(client, connect):
         client.auth.enable()
         with pytest.raises(PermissionDeniedError):
             ann.get("a")
+
+
+@pytest.mark.parametrize("call", ["get", "put", "watch"])
+def test_a_client_with_roots_certificate_stops_acting_as_root(client, connect, monkeypatch, call):
+    with connect("ann", "root") as ann:
+        ann.get("a")
+        client.auth.enable()
+        monkeypatch.setattr(connection, "_AUTH_OFF_SECONDS", 0)
+        with pytest.raises(PermissionDeniedError):
+            CALLS[call](ann)
+
+
+@pytest.mark.parametrize("password", ["secret", "wrong"])
+def test_so_does_one_whose_reads_need_no_quorum(client, connect, password):
+    def is_refused():
+        try:
+            ann.get("a", serializable=True)
+        except (PermissionDeniedError, UnauthenticatedError):
+            return True
+        return False
+
+    with connect("ann", "root", password) as ann:
+        assert not is_refused()
+        client.auth.enable()
+        until(is_refused, "a refusal")
