@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.client.transport.endpoints import address, uses_tls
+from miniraft.client.transport.endpoints import address, split_endpoints, uses_tls
 from miniraft.common.gotext import parse_bool, parse_duration
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ def _parse_timeout(text: str) -> float:
 
 def _parse_endpoints(text: str, tls: bool) -> list[str]:
     """Parses a list of endpoints. As in etcdctl, the scheme of the first applies to those without one."""
-    names = [name.strip() for name in text.split(",") if name.strip()]
+    names = [name.strip() for name in split_endpoints(text) if name.strip()]
     if names and names[0].lower().startswith(("http://", "https://", "unixs:")):
         tls = uses_tls(names[0].lower())
     return [address(name, tls=tls) for name in names]

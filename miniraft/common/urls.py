@@ -65,7 +65,9 @@ def check_peer_urls(urls: Iterable[str]) -> list[str]:
     with a malformed URL, and its members then panic at every start. `parse_url` is more lenient, because it
     also reads the URLs that a cluster has already stored.
     """
-    trimmed = [url.strip(" \t\r\n") for url in urls]
+    from miniraft.common.redaction import each_without_login
+
+    trimmed = [url.strip(" \t\r\n") for url in each_without_login(urls)]
     if not trimmed:
         raise ValueError("no valid URLs given")
     for url in trimmed:
@@ -127,7 +129,9 @@ def parse_initial_cluster(
     Raises ValueError for a part that is not NAME=URL, an invalid URL, or a URL that occurs twice. Its message
     names `source` as the origin of the text. With `allows_unnamed`, each `=URL` is listed under "".
     """
-    parts = [part.strip() for part in text.split(",") if part.strip()]
+    from miniraft.common.redaction import without_logins
+
+    parts = [part.strip() for part in without_logins(text).split(",") if part.strip()]
     if not parts:
         raise ValueError(f"{source} is empty; write {source}=NAME=http://HOST:2380[,NAME=URL...]")
     owners: dict[str, str] = {}

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 import click
 
 from miniraft.common.gotext import parse_duration
+from miniraft.common.redaction import without_logins
 from miniraft.common.urls import decode_zone
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
@@ -256,7 +257,7 @@ def start(
     import uvloop
 
     log.configure("auto", "info", ("stderr",))
-    listed = tuple(part.strip() for part in endpoints.split(",") if part.strip())
+    listed = tuple(part.strip() for part in without_logins(endpoints).split(",") if part.strip())
     discovery = Discovery(discovery_srv, discovery_srv_name, insecure_discovery, trusted_ca_file)
     raise_descriptor_limit()
     uvloop.run(_run(listed[:_MAX_ENDPOINTS], listen_addr, retry_delay, discovery))

@@ -9,6 +9,7 @@ import pytest
 
 from miniraft.client import Client
 from miniraft.common.redaction import without_logins, without_secrets, without_url_passwords
+from miniraft.common.urls import check_peer_urls, parse_initial_cluster
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.config.settings import FLAGS
@@ -146,7 +147,12 @@ def test_a_client_refuses_an_endpoint_without_quoting_its_password():
 
 @pytest.mark.parametrize(
     "addresses",
-    ["root:{0}@host", "a:1, root:{0}@[::1],https://ann@b:{0}@c", "a=root:{0}@a,b@c=http://:{0}@b:1"],
+    [
+        "root:{0}@host",
+        "root:{0}@a:1,b:1,root:{0}@c:1",
+        "a:1, root:{0}@[::1],https://ann@b:{0}@c",
+        "a=root:{0}@a,b@c=http://:{0}@b:1",
+    ],
 )
 @pytest.mark.parametrize(
     "password", ["plain", "12345", "with@sign", "with/slash:colon", "with=sign and space"]
@@ -190,3 +196,29 @@ def test_no_command_prints_the_password_of_an_endpoint(command):
             assert PASSWORD not in ours.error_text + ours.out.decode()
     with pytest.raises(ValueError, match="ann:<redacted>@127"):
         Client(endpoints[0])
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("password", ["Zq1,Zq2", "1234567,Zq", "Zq1@Zq2,Zq3", "Zq1,Zq2:Zq3,,Zq4=Zq5", ",Zq"])
+def test_a_list_whose_password_has_a_comma_is_refused_without_any_part_of_it(password, monkeypatch):
+    first, second, third = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    urls = f"http://{first},http://ann:{password}@{second},http://{third}"
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", urls)
+    said = [
+        said_by_load([], {"ETCD_ADVERTISE_CLIENT_URLS": urls}),
+        run_ours("get", "a", "--command-timeout=50ms", f"--endpoints={urls}").error_text,
+    ]
+    for refusing in (
+        lambda: Client(urls),
+        lambda: Client(urls.split(",")),
+        Client.from_env,
+        lambda: check_peer_urls(urls.split(",")),
+        lambda: parse_initial_cluster(urls.replace("http", "n=http")),
+    ):
+        with pytest.raises(ValueError, match="redacted") as refusal:
+            refusing()
+        said.append(str(refusal.value))
+    for text in said:
+        assert "<redacted>" in text
+        assert "Zq" not in text
+        assert "1234567" not in text

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.common.program import run_command
+from miniraft.common.redaction import without_logins
 from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.terminal import printable
 from miniraft.common.urls import parse_url, reach_of
@@ -88,7 +89,11 @@ def command(
     """
     if path is None and log is None:
         raise click.UsageError("name a snapshot, a db file or a data directory, or a log with --log")
-    texts = [prepare_default_url()] if listen_client_urls is None else listen_client_urls.split(",")
+    texts = (
+        [prepare_default_url()]
+        if listen_client_urls is None
+        else without_logins(listen_client_urls).split(",")
+    )
     urls = [_address(text.strip(), may_expose=expose_without_login) for text in texts]
     hosts = [
         "localhost",

@@ -14,6 +14,7 @@ import click
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
 from miniraft.common.progress import Progress, saying_if_stopped
+from miniraft.common.redaction import without_logins
 from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.terminal import printable
 from miniraft.etcd_files import FilesError
@@ -226,7 +227,7 @@ def _members(text: str) -> Mapping[str, Sequence[str]]:
     from miniraft.common.urls import parse_url
 
     members: dict[str, list[str]] = {}
-    for part in filter(None, text.split(",")):
+    for part in filter(None, without_logins(text).split(",")):
         name, _, url = part.partition("=")
         if not (name and url):
             raise click.UsageError(f"--initial-cluster: {part!r} is not NAME=PEER-URL")
