@@ -82,7 +82,7 @@ restore:
 serviceMonitor:
   enabled: false
   labels: {}
-  # etcd's alerts and dashboard select jobs with "etcd" in their name: [{targetLabel: job, replacement: store-etcd}]
+  # These follow the chart's own rule, which puts "etcd" into the job's name for etcd's alerts and dashboard.
   relabelings: []
 
 # The web UI that shows the cluster. It acts as root, and needs `kubectl port-forward` and the secret in its link.

@@ -56,6 +56,17 @@ type: kubernetes.io/tls
 data:
   tls.crt: {{ b64enc $ca.Cert }}
   tls.key: {{ b64enc $ca.Key }}
+---
+# For applications that log in with a password. Each Secret that has the CA's certificate also has a key.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "miniraft.metadata" (list . "-ca-cert" "authority") | nindent 2 }}
+  annotations:
+    # Applications mount it, also after the release has switched to other certificates.
+    helm.sh/resource-policy: keep
+data:
+  ca.crt: {{ quote $ca.Cert }}
 
 {{- range $kind, $certificate := $desired }}
 {{- /* A certificate is kept for as long as its CA and its hosts are the same. */}}

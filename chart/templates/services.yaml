@@ -46,7 +46,10 @@ spec:
     matchLabels: {{- $selector | nindent 6 }}
   endpoints:
     - port: metrics
-      {{- with .Values.serviceMonitor.relabelings }}
+      {{- /* etcd's alerts select jobs with "etcd" in their name. The operator names a job after its Service. */}}
+      {{- $job := list (dict "action" "replace" "targetLabel" "job" "replacement" (print (include "miniraft.name" .) "-etcd")) }}
+      {{- if contains "etcd" (include "miniraft.headlessName" .) }}{{ $job = list }}{{ end }}
+      {{- with concat $job (.Values.serviceMonitor.relabelings | default list) }}
       relabelings: {{- toYaml . | nindent 8 }}
       {{- end }}
 {{- end }}

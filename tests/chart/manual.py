@@ -1,6 +1,7 @@
 """Types the manual's commands for kubectl and Helm."""
 
 import shlex
+from itertools import groupby
 
 import yaml
 
@@ -30,8 +31,11 @@ def _follow_one(release, command):
         source.replace(target)
         return ""
     command, _, file = command.replace("./chart", shlex.quote(str(CHART))).partition(" > ")
-    program, *arguments = shlex.split(command)
-    output = {"kubectl": release.namespace.kubectl, "helm": release.namespace.helm}[program](*arguments)
+    programs, output = {"kubectl": release.namespace.kubectl, "helm": release.namespace.helm}, ""
+    for is_pipe, words in groupby(shlex.split(command), lambda word: word == "|"):
+        if not is_pipe:
+            program, *arguments = words
+            output = programs[program](*arguments, stdin=output)
     if file:
         (release.namespace.home / file).write_text(output)
     return output

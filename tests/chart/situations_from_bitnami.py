@@ -84,7 +84,7 @@ def test_the_move_and_the_way_back(etcd):
     refusal = etcd.refusal("upgrade", replicas=1, tls={}, auth={"rootPasswordSecret": "shop-etcd"})
     for step in ("annotate secret shop-etcd", "the key password", "replicas=3", "plaintextClients=true"):
         assert step in refusal
-    follow_manual(etcd, "Prepare", FROM_BITNAMI, PASSWORD=PASSWORD)
+    follow_manual(etcd, "Prepare", FROM_BITNAMI)
     assert (kubernetes.home / "etcd.db").stat().st_size
     with pytest.raises(AssertionError, match="nothing else is in the way"):
         follow_manual(etcd, "Check your values", FROM_BITNAMI)
@@ -112,7 +112,7 @@ def test_the_move_and_the_way_back(etcd):
 def test_a_wrong_image_is_rolled_back_and_a_new_install_takes_the_volumes(etcd):
     """The second time, the pods have other host names and another user."""
     kubernetes, before = etcd.namespace, members(etcd)
-    follow_manual(etcd, "Prepare", FROM_BITNAMI, PASSWORD=PASSWORD)
+    follow_manual(etcd, "Prepare", FROM_BITNAMI)
     kubernetes.kubectl("delete", "statefulset", "shop-etcd", "--cascade=foreground")
     assert "set fullnameOverride=shop-etcd" in etcd.refusal("upgrade", fullnameOverride="")
     etcd.refusal("upgrade", "--timeout=5s", image=MISSING_IMAGE)

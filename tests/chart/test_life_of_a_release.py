@@ -116,12 +116,14 @@ def upgrade_the_values(release):
 
 def log_in_as_an_application(release):
     manual = (CHART.parent / "docs" / "operating" / "helm.md").read_text()
-    for command in re.findall(
-        r"^ *kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
-    ):
-        words = shlex.split(command.replace("$SHOP_PASSWORD", "SHOP_PASSWORD"))
-        done = release.exec("etcd-0", *words, "--dial-timeout=60s", "--command-timeout=60s")
-        assert done.returncode == 0, done.stderr
+    pattern = r'^ *(echo "\$SHOP_PASSWORD" \| )?kubectl exec (-i )?store-0 -- (etcdctl-py .*\bshop\b.*)'
+    for echo, interactive, command in re.findall(pattern, manual, re.MULTILINE):
+        words = [*shlex.split(command), "--dial-timeout=60s", "--command-timeout=60s"]
+        stdin = "SHOP_PASSWORD\n" if echo else ""
+        output = release.namespace.kubectl("exec", *interactive.split(), "etcd-0", "--", *words, stdin=stdin)
+    assert output.endswith("OK\n")
+    published = release.namespace.get("configmap", "etcd-ca-cert")["data"]
+    assert published == {"ca.crt": base64.b64decode(_secrets(release)["etcd-client"]["ca.crt"]).decode()}
     done = release.log_in("https://etcd:2379", "shop", "SHOP_PASSWORD")
     assert done.stdout == "200 403 400\n", done.stderr
 

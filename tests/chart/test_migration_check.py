@@ -1,14 +1,16 @@
 """The check before an in-place migration. Helm looks up the other chart's objects in a mock API server."""
 
 import json
+import shutil
 import threading
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 
+from tests.chart.namespace import CHART
 from tests.chart.rendering import render
 
 CLEARED = "nothing else is in the way"
@@ -116,3 +118,16 @@ def test_what_makes_a_rollback_unsafe_or_cannot_be_kept(other):
     assert "rollout status" in refusal
     other.service["loadBalancerIP"] = "192.0.2.1"
     assert '"With a snapshot"' in other.refusal().partition("loadBalancerIP")[2]
+
+
+def test_a_first_install_publishes_the_ca_without_any_key(helm, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
+    # The mock knows too few kinds of objects for the other templates.
+    chart = shutil.copytree(CHART, tmp_path / "chart", ignore=shutil.ignore_patterns("NOTES.txt"))
+    for template in set(chart.glob("templates/*.yaml")) - {chart / "templates/certificates.yaml"}:
+        template.unlink()
+    with api_server({}) as url:
+        flags = ("--dry-run=server", "--disable-openapi-validation", f"--kube-apiserver={url}")
+        objects = render(helm, *flags, chart=chart)
+    (certificate,) = objects["ConfigMap/store-ca-cert"]["data"].items()
+    assert certificate == ("ca.crt", b64decode(objects["Secret/store-client"]["data"]["ca.crt"]).decode())

@@ -91,15 +91,17 @@ def test_the_service_monitor_selects_only_the_service_with_the_metrics(helm):
     assert monitor["metadata"]["labels"]["release"] == "prometheus"
 
 
-def test_the_manuals_values_rename_the_job_for_etcds_alerts_and_the_defaults_do_not(helm):
-    def endpoints(**values):
-        return render(helm, OWN_SECRETS, **values)["ServiceMonitor/store"]["spec"]["endpoints"]
+def test_etcds_alerts_select_the_job_by_default(helm):
+    def relabelings(monitor=None, **values):
+        objects = render(helm, OWN_SECRETS, serviceMonitor={"enabled": True} | (monitor or {}), **values)
+        (spec,) = [item["spec"] for item in objects.values() if item["kind"] == "ServiceMonitor"]
+        return spec["endpoints"][0].get("relabelings", [])
 
-    page = (CHART.parent / "docs/operating/monitoring.md").read_text()
-    (values,) = re.findall(r"```yaml\n(serviceMonitor:.*?)```", page, re.DOTALL)
-    renaming = {"targetLabel": "job", "replacement": "store-etcd"}
-    assert endpoints(text=values) == [{"port": "metrics", "relabelings": [renaming]}]
-    assert endpoints(serviceMonitor={"enabled": True}) == [{"port": "metrics"}]
+    default = {"action": "replace", "targetLabel": "job", "replacement": "store-etcd"}
+    renaming = {"targetLabel": "job", "replacement": "mine"}
+    assert relabelings() == [default]
+    assert relabelings({"relabelings": [renaming]}) == [default, renaming], "the last rule wins"
+    assert relabelings(fullnameOverride="shop-etcd") == [], "this job is selected already"
     refused = helm("template", "store", OWN_SECRETS, serviceMonitor={"relabelings": renaming})
     assert "relabelings" in refused.stderr
 
@@ -317,3 +319,9 @@ def test_a_memory_limit_lowers_the_bounds_that_the_user_has_not_set(helm, limit,
     assert [variable for variable in variables if "MEMORY" in variable["name"]] == [
         {"name": f"ETCD_MAX_{kind}_MEMORY_BYTES", "value": str(mib << 20)} for kind, mib in expected_mib
     ]
+
+
+def test_the_manual_passes_no_password_in_the_arguments_of_kubectl():
+    """The API server's audit log would have them, and so would the list of processes."""
+    for page in (CHART.parent / "docs").rglob("*.md"):
+        assert not re.findall(r"kubectl (?:exec|create secret) [^|\n]*PASSWORD.*", page.read_text()), page

@@ -1,4 +1,4 @@
-"""A graceful shutdown loses no response behind a proxy. HAProxy has the manual's configuration."""
+"""A graceful shutdown loses no response behind a proxy that speaks HTTP."""
 
 import contextlib
 import json

@@ -48,22 +48,41 @@ def nginx_balancer(port, members, certificates=None, *, for_json=False):
 
 
 def haproxy_balancer(port, members, certificates=None):
-    """Like `nginx_balancer`, but returns the manual's configuration for HAProxy, for both gRPC and JSON."""
+    """Like `nginx_balancer`, but for HAProxy in HTTP mode, which serves both gRPC and JSON."""
+    to_clients, to_members = "", "proto h2"
+    if certificates:
+        ca = f"ca-file {certificates}/ca.crt"
+        to_clients = f"ssl crt {certificates}/server.pem {ca} verify required alpn h2,http/1.1"
+        to_members = f"ssl crt {certificates}/client.pem {ca} alpn h2"
+    servers = "".join(f"server member{number} {member}\n" for number, member in enumerate(members))
+    return f"""
+        listen etcd
+        mode http
+        bind 127.0.0.1:{port} {to_clients}
+        timeout check 10s
+        balance roundrobin
+        retries 3
+        retry-on conn-failure
+        option redispatch 1
+        option httpchk GET /readyz
+        http-check connect default proto h1 alpn http/1.1
+        default-server check inter 1s rise 1 {to_members}
+        {servers}"""
+
+
+def haproxy_of_the_manual(port, members):
+    """Returns the manual's configuration, in TCP mode. `members` has each name's client and metrics port."""
     page = (Path(__file__).parents[2] / "docs/reference/haproxy.md").read_text()
     (config,) = [block.text for block in blocks(page) if block.title == "haproxy.cfg"]
-    if certificates:
-        config = config.replace("/etc/haproxy", str(certificates))
-    else:
-        (plaintext_options,) = re.findall(r"end\s+`default-server`\s+with\s+`(.*?)`", page)
-        config = re.sub(r" ssl .*", "", config)
-        config = re.sub(r"default-server .*", rf"\g<0> {plaintext_options}", config)
-    config = re.sub(r"bind \S+", f"bind 127.0.0.1:{port}", config)
-    config = re.sub(r"(?m)^ *server .*\n", "", config)
-    return config + "".join(f"server member{number} {member}\n" for number, member in enumerate(members))
+    for name, (client_port, metrics_port) in members.items():
+        ours = f"server {name} 127.0.0.1:{client_port} port {metrics_port}"
+        config = re.sub(rf"server {name} \S+:2379 port 2381", ours, config)
+    assert "10.0.0." not in config
+    return config.replace("bind :2379", f"bind 127.0.0.1:{port}")
 
 
 def make_certificates(directory):
-    """Writes ca.crt, server.pem and client.pem, as the manual names them; returns the directory."""
+    """Writes ca.crt, server.pem and client.pem; returns the directory."""
     ca = CertificateAuthority(directory)
     shutil.copy(ca.cert_file, directory / "ca.crt")
     for name in ("server", "client"):
