@@ -216,7 +216,7 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
 def campaign_in(raft: Raft, term: int) -> None:
     """Lets a leader skip to `term`, as if it had lost the elections in between, and transfer to itself.
 
-    Our addition, for a restored cluster. Terms need not be consecutive, so every rule of Raft still holds.
+    Our addition, for a restored or forced cluster. Terms need not be consecutive, so Raft's rules still hold.
     """
     become_follower(raft, term - 1, NO_MEMBER, RAISING_TERM)
     campaign(raft, transfer=True)

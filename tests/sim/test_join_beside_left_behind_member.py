@@ -36,7 +36,9 @@ def pods(simulation, monkeypatch):
     (forced,) = set(answers) - {emptied, old}
     assert answers[old].has_leader
     monkeypatch.setattr(old, "describe", lambda: answers[old])
-    wait_until(simulation, lambda: forced.server.is_serving)
+    with monkeypatch.context() as patch:  # or it could add the emptied pod before an operator can
+        patch.setattr(forced, "look_at", lambda *_: forced._ask(lambda: None))
+        wait_until(simulation, lambda: forced.server.is_serving)
     return forced, emptied
 
 

@@ -11,7 +11,8 @@ The new revision comes from the leader's clock, because nothing in a backup can 
 restored before. Adding a fixed amount would give two restores of one backup the same revisions. So a
 leader whose clock has not been set waits, unless the restore was given an amount, which is a minimum.
 
-A restored cluster keeps its id, and clients such as Patroni reject a member whose term has gone back. So its
+The cluster keeps its id, and clients such as Patroni reject a member whose term has gone back. A restore
+begins with the first term, and a survivor may have missed any number of elections while it was down. So the
 leader first takes a term from the clock too.
 
 A forced start bumps nothing if the member was already the only one, unless a peer has told it that its data
@@ -124,8 +125,7 @@ class BumpProposer:
         if revision_at(now) < 0 and not has_amount:
             self._log_wait()
             return
-        is_restored = not load_number(member.store, Bucket.META, _MARK_KEY)
-        if is_restored and raft.term < term_at(now) - _ELECTION_SECONDS and revision_at(now) <= _MAX_BY_CLOCK:
+        if raft.term < term_at(now) - _ELECTION_SECONDS and revision_at(now) <= _MAX_BY_CLOCK:
             raft.campaign_in(term_at(now))
             return
         bump = choose_bump(keyspace.revision, now)

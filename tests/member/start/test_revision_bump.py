@@ -155,6 +155,15 @@ def test_the_term_of_a_restored_cluster_comes_from_the_clock(cluster):
     assert all(node.member.is_caught_up for node in cluster.nodes)
 
 
+def test_the_term_of_a_forced_cluster_comes_from_the_clock(cluster):
+    """The lost members may have gone through elections that the survivor has not heard of."""
+    for node in cluster.nodes:
+        mark_for_bump(node.member.store, after_index=1)  # as a forced start marks it
+    cluster.tick(5)
+    assert {node.member.raft.term for node in cluster.nodes} == {term_at(NOW)}
+    assert all(node.member.is_caught_up for node in cluster.nodes)
+
+
 def test_a_leader_waits_until_its_clock_has_been_set(cluster, monkeypatch):
     monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: 100)
     cluster.tick(20)
