@@ -182,7 +182,7 @@ class Operator:
         self.deployment.client.compact(self.wait_for_readers(), physical=True)
 
     def expire_tokens(self):
-        """Idle tokens expire all the time. Setting the password ends those in use too."""
+        """Idle tokens expire all the time. Setting the password ends the simple ones in use too."""
         self.deployment.client.idempotent().auth.change_password(LOGIN["user"], LOGIN["password"])
 
     def rotate_certificates(self):

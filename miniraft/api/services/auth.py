@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _AUTH = "/etcdserverpb.Auth/"
 # If users or roles change while a password is being checked, the check is repeated.
 _LOGIN_ATTEMPTS = 10
+_COST_BYTES = len("$2a$10$")  # a bcrypt hash begins with its variant and its cost, which may be outdated
 
 
 # Login ----------------------------------------------------------------------------------------
@@ -106,8 +107,18 @@ def disable(state: StateMachine, _request: rpc.AuthDisableRequest) -> None:
 
 
 # Users ----------------------------------------------------------------------------------------
-async def _hash(call: Call, password: str) -> str:
-    hashed = await call.run_password_hash(call.service.credentials.hash_password, password)
+async def _hash(call: Call, password: str, user_name: str = "") -> str:
+    """Returns a password's hash, in base64. That is the named user's present one, if it fits as well.
+
+    A watch ends when its user's hash changes, and some tools set the same password at every run.
+    """
+    credentials = call.service.credentials
+    hashed = await call.run_password_hash(credentials.hash_password, password)
+    user = call.service.authorization.users.user(user_name)
+    present = b"" if user is None else user.password
+    may_fit = present != hashed and present[:_COST_BYTES] == hashed[:_COST_BYTES]
+    if may_fit and await call.run_password_hash(credentials.is_password, password, present):
+        hashed = present
     return base64.b64encode(hashed).decode()
 
 
@@ -141,7 +152,7 @@ def user_add(state: StateMachine, request: rpc.AuthUserAddRequest) -> None:
 async def _serve_change_password(call: Call, request: rpc.AuthUserChangePasswordRequest) -> bytes:
     await call.permit_write(Authorization.check_root)
     if request.password:
-        request.hashedPassword = await _hash(call, request.password)
+        request.hashedPassword = await _hash(call, request.password, request.name)
     # Go's decoder skips line breaks, which `base64` adds to a hash.
     request.hashedPassword = request.hashedPassword.replace("\r", "").replace("\n", "")
     _decode_hash(request.hashedPassword)  # refuses a malformed hash before it enters the log
