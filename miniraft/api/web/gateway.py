@@ -47,6 +47,7 @@ _OTHER_WRITES = frozenset(
         *("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote", "MoveLeader", "Cut"),
     )
 )
+_KEY_READS = frozenset(("Range", "Watch"))  # a misspelt field would silently select other keys or revisions
 
 _METADATA_PREFIX = b"grpc-metadata-"
 _PAIR_TEXT_BYTES = 80  # the field names and punctuation of a key-value pair
@@ -91,7 +92,8 @@ class _Codecs:
     def __init__(self, endpoint: Endpoint, max_request_bytes: int) -> None:
         operation = endpoint.operation
         is_write = endpoint.may_write or operation.method in _OTHER_WRITES
-        self.request = MessageCodec(operation.request.DESCRIPTOR, checks_spelling=is_write)
+        checks_spelling = is_write or operation.method in _KEY_READS
+        self.request = MessageCodec(operation.request.DESCRIPTOR, checks_spelling=checks_spelling)
         self.response = MessageCodec(operation.response.DESCRIPTOR)
         self.max_request_bytes = max_request_bytes  # of the serialized message
         self.max_text_bytes = 2 * max_request_bytes  # of the JSON text, which is larger because of base64

@@ -279,11 +279,12 @@ def _parse_integer(name: str, value: Any) -> int:
 
 
 def _enum_reader(name: str, enum: EnumDescriptor) -> _FromJson:
-    numbers = {value.name: value.number for value in enum.values}
+    numbers = {value.name.upper(): value.number for value in enum.values}
     lowest, highest = _INTEGERS[FieldDescriptor.CPPTYPE_INT32]
 
     def read(value: Any) -> int:
-        number = numbers.get(value) if type(value) is str else value
+        # Crystal's client writes the names in lower case.
+        number = numbers.get(value.upper()) if type(value) is str else value
         if type(number) is float and number.is_integer():
             number = int(number)
         if type(number) is not int or not lowest <= number <= highest:

@@ -1,9 +1,10 @@
-"""Finds misspelt fields in a JSON request that writes.
+"""Finds misspelt fields in a JSON request that writes, or that reads or watches keys.
 
 etcd ignores unknown fields, and real clients send some. But an ignored `compares` turns a conditional write
 into an unconditional one, and an ignored `lease_id` makes a key permanent. So a field is refused if its name
 closely resembles a known one, and if ignoring it would make a difference. So is a transaction's field of any
-name that holds comparisons, because people take names such as `if` and `cmp` from client libraries.
+name that holds comparisons, because people take names such as `if` and `cmp` from client libraries, and a
+put's `ttl` without a lease, which people know from etcd's v2 API.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
                 if (inner := known[name]) is not None:
                     objects += [(item, inner) for item in value] if type(value) is list else [(value, inner)]
                 continue
+            if kind.name == "PutRequest" and name.lower() == "ttl" and not given.get("lease"):
+                return f'PutRequest has no field "{name}": grant a lease, and give its ID in "lease"'
             if (kind, name) not in lookalikes:
                 if len(lookalikes) == _MAX_UNKNOWN_NAMES:
                     return f"the request has more than {_MAX_UNKNOWN_NAMES} unknown fields: leave them out"
@@ -51,7 +54,9 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
 def _lookalike(name: str, descriptor: Descriptor) -> FieldDescriptor | None:
     """Returns the known field that an unknown name resembles, or None."""
     # A client may send the response of a campaign back to resign, and its `header` resembles `leader`.
-    if name == "header" or len(name) > _MAX_NAME_LENGTH:
+    # Perl's Net::Etcd offers `prev_key` for a watch, so its users cannot write `prev_kv` instead.
+    is_perls_option = name == "prev_key" and descriptor.name == "WatchCreateRequest"
+    if name == "header" or is_perls_option or len(name) > _MAX_NAME_LENGTH:
         return None
     fields = {_letters(field.name): field for field in descriptor.fields}
     matches = get_close_matches(_letters(name), fields, n=1, cutoff=_MIN_SIMILARITY)

@@ -77,7 +77,7 @@ def test_a_write_with_a_misspelt_field_is_refused(api, path, body, wrong, right)
 
 @pytest.mark.parametrize(
     "extra",
-    [{"retry": 3, "timeout": 5, "limit": 1, "ttl": 9}, {"lease_id": 0}, {"Value": VALUE}, {"k" * 99: 1}],
+    [{"retry": 3, "timeout": 5, "limit": 1, "ttl": 0}, {"lease_id": 0}, {"Value": VALUE}, {"k" * 99: 1}],
 )
 def test_unknown_fields_that_change_no_meaning_are_ignored(api, extra):
     assert api.post("/v3/kv/put", PUT | extra).status == 200
@@ -90,8 +90,31 @@ def test_the_response_of_a_campaign_can_be_sent_back_to_resign(api):
     assert "no leader" in api.post("/v3/election/leader", {"name": KEY}).json["message"]
 
 
-def test_a_read_may_have_a_misspelt_field(api):
-    assert api.post("/v3/kv/range", {"key": KEY, "limits": 1}).status == 200
+@pytest.mark.parametrize(
+    ("path", "body", "wrong", "right"),
+    [
+        ("kv/range", {"key": KEY, "range_ends": KEY}, "range_ends", "range_end"),
+        ("watch", {"create_request": {"key": KEY, "start_revison": 1}}, "start_revison", "start_revision"),
+    ],
+)
+def test_a_read_with_a_misspelt_field_is_refused(api, path, body, wrong, right):
+    answer = api.post(f"/v3/{path}", body).json
+    error = answer["error"] if path == "watch" else answer
+    assert f'has no field "{wrong}": write "{right}"' in error["message"]
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("kv/put", PUT | {"ttl": 9}), ("kv/txn", {"success": [{"request_put": PUT | {"TTL": "9"}}]})],
+)
+def test_a_put_with_a_ttl_and_no_lease_is_refused(api, path, body):
+    assert 'grant a lease, and give its ID in "lease"' in api.post(f"/v3/{path}", body).json["message"]
+    assert api.service.revision == 1
+
+
+def test_a_put_may_repeat_the_ttl_of_its_lease(api):
+    lease = api.post("/v3/lease/grant", {"TTL": 60}).json["ID"]
+    assert api.post("/v3/kv/put", PUT | {"lease": lease, "ttl": 60}).status == 200
 
 
 def test_the_unknown_fields_of_a_write_are_limited(api):

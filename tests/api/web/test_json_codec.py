@@ -150,12 +150,12 @@ def test_an_invalid_int64_is_refused(value):
         decode(rpc_pb2.RangeRequest, {"limit": value})
 
 
-@pytest.mark.parametrize("value", [2, "DESCEND", 2.0])
+@pytest.mark.parametrize("value", [2, "DESCEND", "descend", 2.0])
 def test_enums_as_numbers_and_names(value):
     assert decode(rpc_pb2.RangeRequest, {"sortOrder": value}).sort_order == rpc_pb2.RangeRequest.DESCEND
 
 
-@pytest.mark.parametrize("value", ["descend", 1.5, True, [], 2**40])
+@pytest.mark.parametrize("value", ["descending", 1.5, True, [], 2**40])
 def test_unknown_enum_values_are_refused(value):
     with pytest.raises(JsonError, match="sort_order must be one of NONE, ASCEND, DESCEND"):
         decode(rpc_pb2.RangeRequest, {"sort_order": value})
