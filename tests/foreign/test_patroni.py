@@ -1,28 +1,20 @@
 """Patroni elects a PostgreSQL primary through a cluster of three with mutual TLS."""
 
 import json
-import shutil
-import tempfile
 import time
-from pathlib import Path
 
 import pytest
 
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, Account, Instance, postgres_programs
+from tests.support.patroni import LEADER_KEY, LEASE_TTL_SECONDS, open_directory, prepared_instances, wait_for
 from tests.support.tls_cluster import NAMES, TlsCluster
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
 
 
 @pytest.fixture
 def directory():
-    """A folder that the PostgreSQL user can access, unlike pytest's."""
-    directory = Path(tempfile.mkdtemp(prefix="miniraft-patroni-"))
-    directory.chmod(0o755)
-    yield directory
-    shutil.rmtree(directory)
+    with open_directory() as directory:
+        yield directory
 
 
 @pytest.fixture
@@ -33,35 +25,8 @@ def cluster(directory):
 
 @pytest.fixture
 def instances(directory, cluster):
-    programs, account = postgres_programs(), Account()
-    home = directory / "postgres"
-    home.mkdir()
-    account.give(home)
-    files = {"cacert": cluster.ca, "cert": cluster.client.cert_file, "key": cluster.client.key_file}
-    etcd3 = {"protocol": "https", "hosts": [f"127.0.0.1:{port}" for port in cluster.client_ports.values()]}
-    for name, file in files.items():
-        copy = home / f"{name}.pem"
-        shutil.copy(file, copy)
-        account.give(copy)
-        etcd3[name] = str(copy)
-    instances = [Instance(name, home, account, etcd3, programs) for name in ("pg1", "pg2")]
-    try:
+    with prepared_instances(directory, cluster, cluster.client, ["pg1", "pg2"]) as instances:
         yield instances
-    finally:
-        for instance in instances:
-            instance.close()
-
-
-def wait_for(condition, instances):
-    """`until`; a failure shows the end of each Patroni log."""
-
-    def logs():
-        return "\n".join(
-            f"{instance.name}: {instance.status()}\n{instance.log_path.read_text()[-3000:]}"
-            for instance in instances
-        )
-
-    return until(condition, logs, 2 * PATIENCE_SECONDS)
 
 
 def test_a_primary_is_elected_kept_and_replaced(cluster, instances):

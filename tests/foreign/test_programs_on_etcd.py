@@ -4,8 +4,7 @@ import signal
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from threading import Event, Thread
+from threading import Event
 
 import pytest
 
@@ -13,15 +12,16 @@ from tests.support.foreign_programs import running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES
+from tests.support.traefik import Traefik
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
 
 
-def ask(url, body=None, **headers):
+def ask(url, body=None):
     """Returns the answer's status and content; status 0 when there is none."""
     try:
-        request = urllib.request.Request(url, body, headers, method="PUT" if body else "GET")
+        request = urllib.request.Request(url, body, method="PUT" if body else "GET")
         with urllib.request.urlopen(request, timeout=PATIENCE_SECONDS) as answer:
             return answer.status, answer.read()
     except urllib.error.HTTPError as error:
@@ -32,57 +32,16 @@ def ask(url, body=None, **headers):
 
 
 # Traefik --------------------------------------------------------------------------------------
-class Backend(BaseHTTPRequestHandler):
-    """The server that Traefik routes requests to."""
-
-    def do_GET(self):
-        self.send_response(200)
-        self.end_headers()
-        self.wfile.write(b"from the backend")
-
-    def log_message(self, *_):
-        pass
-
-
-@pytest.fixture
-def backend():
-    """The URL of a server."""
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Backend)
-    thread = Thread(target=server.serve_forever)
-    thread.start()
-    yield f"http://127.0.0.1:{server.server_port}"
-    server.shutdown()
-    thread.join()
-    server.server_close()
-
-
-def test_traefik_follows_its_routes_when_the_leader_is_lost(tls_cluster, tmp_path, backend):
-    cluster, port = tls_cluster, free_port()
-    flags = [f"--providers.etcd.endpoints=127.0.0.1:{port}" for port in cluster.client_ports.values()]
-    flags += [
-        "--providers.etcd=true",
-        f"--entrypoints.web.address=127.0.0.1:{port}",
-        f"--providers.etcd.tls.ca={cluster.ca}",
-        f"--providers.etcd.tls.cert={cluster.client.cert_file}",
-        f"--providers.etcd.tls.key={cluster.client.key_file}",
-    ]
-
-    def route(host, names=NAMES):
-        cluster.ask("put", "traefik/http/routers/r/rule", f"Host(`{host}`)", names=names)
-
-    def is_routed(host):
-        return ask(f"http://127.0.0.1:{port}/", Host=host) == (200, b"from the backend")
-
-    cluster.ask("put", "traefik/http/routers/r/service", "s")
-    cluster.ask("put", "traefik/http/services/s/loadBalancer/servers/0/url", backend)
-    route("first.test")
-    with running(tmp_path, "traefik", *flags):
-        until(lambda: is_routed("first.test"))
+def test_traefik_follows_its_routes_when_the_leader_is_lost(tls_cluster, tmp_path):
+    cluster, traefik = tls_cluster, Traefik(tls_cluster)
+    traefik.route("first.test")
+    with traefik.running(tmp_path, cluster.client):
+        until(lambda: traefik.is_routed("first.test"))
         lost = cluster.wait_leader()
         cluster.kill(lost)
-        route("second.test", [name for name in NAMES if name != lost])
-        until(lambda: is_routed("second.test"))
-        assert not is_routed("first.test")
+        traefik.route("second.test", [name for name in NAMES if name != lost])
+        until(lambda: traefik.is_routed("second.test"))
+        assert not traefik.is_routed("first.test")
     cluster.start(lost)
     cluster.wait_serving(lost)
 

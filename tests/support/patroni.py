@@ -7,6 +7,7 @@ import pwd
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -18,6 +19,7 @@ from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.venvs import plain_environment, venv_python
+from tests.support.waiting import until
 
 REQUIREMENTS = ("patroni[etcd3]==4.1.5", "psycopg[binary]>=3.2")
 SCOPE = "miniraft-test"
@@ -184,6 +186,49 @@ class Instance:
         """Kills the processes, if they were started."""
         if self.process is not None:
             self.kill()
+
+
+@contextlib.contextmanager
+def open_directory():
+    """Yields a temporary directory that the PostgreSQL user can access, unlike pytest's."""
+    with tempfile.TemporaryDirectory(prefix="miniraft-patroni-") as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
+
+
+@contextlib.contextmanager
+def prepared_instances(directory, cluster, certificate, names, login=()):
+    """Yields instances for a `TlsCluster`, which are not started yet. Kills them at the end."""
+    programs, account = postgres_programs(), Account()
+    home = directory / "postgres"
+    home.mkdir()
+    account.give(home)
+    files = {"cacert": cluster.ca, "cert": certificate.cert_file, "key": certificate.key_file}
+    hosts = [f"127.0.0.1:{port}" for port in cluster.client_ports.values()]
+    etcd3 = {"protocol": "https", "hosts": hosts, **dict(login)}
+    for name, file in files.items():
+        copy = home / f"{name}.pem"
+        shutil.copy(file, copy)
+        account.give(copy)
+        etcd3[name] = str(copy)
+    instances = [Instance(name, home, account, etcd3, programs) for name in names]
+    try:
+        yield instances
+    finally:
+        for instance in instances:
+            instance.close()
+
+
+def wait_for(condition, instances, seconds=2 * PATIENCE_SECONDS):
+    """`until`; a failure shows the end of each Patroni log."""
+
+    def logs():
+        return "\n".join(
+            f"{instance.name}: {instance.status()}\n{instance.log_path.read_text()[-3000:]}"
+            for instance in instances
+        )
+
+    return until(condition, logs, seconds)
 
 
 def _wait_gone(pid):

@@ -77,9 +77,9 @@ class TlsCluster:
             *self.member_flags,
         ]
 
-    def start(self, *names):
+    def start(self, *names, flags=()):
         for name in names or self.names:
-            self.processes[name] = launch(self.command(name), self.directory / f"{name}.log")
+            self.processes[name] = launch([*self.command(name), *flags], self.directory / f"{name}.log")
 
     def kill(self, *names):
         for name in names:
