@@ -18,7 +18,7 @@ another member with every write.
 
 If an old voter is removed before the new one is ready, or many are added with --strict-reconfig-check=false,
 the old voters may be no majority. All voters together can still accept the new ones, but not while a further
-change is pending, so the cluster may then wait until an operator forces a new one.
+change is pending, and not if only one is left. The cluster then waits until an operator forces a new one.
 """
 
 from __future__ import annotations
