@@ -38,8 +38,8 @@ _RESTART_SHARE = 0.5
 _CHECK_AFTER_US = 4_000_000  # at most, from the first change to a check by some member
 _OPERATOR_AFTER_US = 15_000_000  # from the end of the faults
 _OPERATOR_LIMIT_US = 30_000_000
-# At most, until a healthy cluster has no check running and only witnesses. A question that was lost during the
-# faults waits for its timeout, which doubles each time: 10, 20 and 40 seconds.
+# At most, until a healthy cluster has no check running and only witnesses. A question that was lost during
+# the faults waits for its timeout, which doubles each time: 10, 20 and 40 seconds.
 _QUIET_US = 80_000_000
 _REPAIR_US = 5_000_000
 _WATCH_US = 15_000_000  # longer than a member waits before it raises the alarm
