@@ -16,6 +16,7 @@ from benchmarks.cliffs.tasks import Task
 from benchmarks.clusters import spawn
 from benchmarks.environment import find_etcd
 from benchmarks.loads import LoadError
+from miniraft.common.judgement import Judgement
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -103,7 +104,9 @@ def _run(line: str, target: Target, text: str = "") -> None:
     with spawn(_words(line, target), **pipes) as process:
         _, errors = process.communicate(text)
     is_diagnosis = "doctor" in line and process.returncode == _DOCTOR_HAS_FINDINGS and not errors
-    if process.returncode and not is_diagnosis:
+    # The files of a member that runs never give a complete rescue, and a log may leave its state open.
+    is_doubt = process.returncode == Judgement.CANNOT_TELL.value and ("rescue" in line or "doctor" in line)
+    if process.returncode and not (is_diagnosis or is_doubt):
         raise LoadError(f"{line} ended with {process.returncode} for {target.cluster.name}:\n{errors}")
 
 

@@ -6,38 +6,68 @@ import ssl
 from typing import TYPE_CHECKING
 
 from miniraft.client.inspection import certificate_at, read_page
-from miniraft.client.transport.endpoints import address, uses_tls
+from miniraft.client.transport.endpoints import address, connect, uses_tls
+from miniraft.common.absence import Evidence, Presence, evidence_in_error, presence_from, unresponsive
+from miniraft.common.loss import Probed
+from miniraft.common.system import REFUSAL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-def sign_of_life(client_urls: Sequence[str], peer_urls: Sequence[str], timeout_seconds: float) -> str:
-    """Probes a member's URLs, and returns "a server answers at URL" for the first that answers, or "".
+def look_for_member(
+    client_urls: Sequence[str],
+    peer_urls: Sequence[str],
+    timeout_seconds: float,
+    *,
+    running_members_resolve: bool = False,
+) -> Probed:
+    """Probes a member's URLs, and returns the strongest sign that it runs. See `common/absence.py`.
 
-    Peer URLs are tried too, because without quorum etcd may answer only there.
+    As for a forced start, the peer URLs must show that it is absent. A client URL can only add a sign of
+    life, because it may be meant for another network.
     """
-    for urls, path in ((client_urls, "/version"), (peer_urls, "/members")):
-        for url in urls:
-            if _answers(url, path, timeout_seconds):
-                return f"a server answers at {url}"
-    return ""
+    timeout_seconds = max(timeout_seconds, REFUSAL_SECONDS)
+    at_clients = [_probe(url, "/version", timeout_seconds, running_members_resolve) for url in client_urls]
+    at_peers = [_probe(url, "/members", timeout_seconds, running_members_resolve) for url in peer_urls]
+    signs = [found for found in at_clients if found.presence >= Presence.UNRESPONSIVE]
+    return max([*signs, *at_peers], key=lambda found: found.presence, default=Probed())
 
 
-def _answers(url: str, path: str, timeout_seconds: float) -> bool:
-    """Whether a server answers a TLS handshake or an HTTP request at a URL.
-
-    An open port is not enough: a proxy accepts connections for a member that is gone.
-    """
+def _probe(url: str, path: str, timeout_seconds: float, running_members_resolve: bool) -> Probed:
     try:
         url = address(url, tls=False)
-        if uses_tls(url):
-            # A completed handshake would make the member warn of a missing client certificate.
-            certificate_at(url, timeout_seconds, None, None, only_looks=True)
-        else:
-            read_page(url, path, timeout_seconds, ssl.create_default_context)
+    except ValueError:
+        return Probed()  # no member can listen there
+    try:
+        _ask(url, path, timeout_seconds)
+    except (OSError, ValueError) as error:
+        # If a proxy from the environment has failed too, the cause is the error of the direct attempt.
+        evidence = evidence_in_error(url, error.__cause__ or error)
+        is_open = evidence is Evidence.NO_ANSWER and _accepts_connections(url, timeout_seconds)
+        presence = presence_from(
+            evidence, is_port_open=is_open, running_members_resolve=running_members_resolve
+        )
+        return Probed(presence, unresponsive(url) if is_open else f"asking {url} fails with '{error}'")
+    return Probed(Presence.RUNNING, f"a server answers at {url}")
+
+
+def _ask(url: str, path: str, timeout_seconds: float) -> None:
+    """Raises OSError or ValueError unless a server answers a TLS handshake or an HTTP request at a URL."""
+    if not uses_tls(url):
+        read_page(url, path, timeout_seconds, ssl.create_default_context)
+        return
+    try:
+        # A completed handshake would make the member warn of a missing client certificate.
+        certificate_at(url, timeout_seconds, None, None, only_looks=True)
     except ssl.SSLError as error:
-        return "ALERT" in str(error)  # it requires a client certificate
-    except (OSError, ValueError):
+        if "ALERT" not in str(error):  # an alert is an answer: it requires a client certificate
+            raise
+
+
+def _accepts_connections(url: str, timeout_seconds: float) -> bool:
+    try:
+        connect(url, timeout_seconds).close()
+    except OSError:
         return False
     return True

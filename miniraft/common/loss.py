@@ -6,6 +6,7 @@ declares it with --lost, and `declare` checks that against what the tool has obs
     --lost    observed               result
     n3        n1 and n2 serve        REPLACE: n3 may be removed
     n3        n3 answers             refused
+    n3        n3's port is open      refused: it may only be paused (see `absence.py`)
     n3        n2 is down too         refused: the removal has no quorum
     n2,n3     neither answers        RECOVER: a restore or --force-new-cluster
 
@@ -18,6 +19,8 @@ import re
 from enum import IntEnum
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.absence import REPAIR_DNS, Presence
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,6 +41,18 @@ class Permission(IntEnum):
     RECOVER = 2  # restore, or force a new cluster
 
 
+class Probed(NamedTuple):
+    """What was found at a member's URLs, and the same in words."""
+
+    presence: Presence = Presence.GONE
+    seen: str = ""
+
+    @property
+    def sign_of_life(self) -> str:
+        """What was seen if the member answers; otherwise empty."""
+        return self.seen if self.presence is Presence.RUNNING else ""
+
+
 class Observed(NamedTuple):
     """What a tool knows about a member."""
 
@@ -46,6 +61,8 @@ class Observed(NamedTuple):
     is_voter: bool
     sign_of_life: str = ""  # such as "it answers at URL"
     is_serving: bool | None = None  # None if the tool cannot tell
+    probed: Probed = Probed()
+    has_joined: bool = True
 
 
 class Loss(NamedTuple):
@@ -86,7 +103,19 @@ def declare(text: str, members: Sequence[Observed]) -> Loss:
             return Loss(
                 refusal=f"{member.name} is running: {member.sign_of_life}. To give up its data, stop it first"
             )
+        if _may_be_running(member):
+            fix = "stop that process, or the proxy in front of it"
+            if member.probed.presence is Presence.UNRESOLVED:
+                fix = REPAIR_DNS
+            doubt = f"{member.name} may be running: {member.probed.seen}"
+            return Loss(refusal=f"{doubt}. To give up its data, first {fix}")
     return _check_quorum(frozenset(member.id for member in lost), members)
+
+
+def _may_be_running(member: Observed) -> bool:
+    if not member.has_joined:  # its URL may be a mistake, and lead to another program or to no known host
+        return member.probed.presence >= Presence.UNRESPONSIVE
+    return not member.probed.presence.counts_as_lost
 
 
 def without_destructive_advice(quoted: str) -> str:

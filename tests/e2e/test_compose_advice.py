@@ -106,8 +106,8 @@ def compare_the_survivors(cluster, report):
     """n2 waits, and has a write that n3 lacks."""
     assert "--lost" not in report
     report_with(cluster, f"{DOCTOR} --lost=n1", "docker.md#quorum-loss")
-    newer, older = stop_and_read_revisions(cluster, "n2", "n3")
-    assert newer > older
+    newer, older = stop_and_read_verdicts(cluster, "n2", "n3")
+    assert newer["last entry"] > older["last entry"]
     follow_the_link(cluster, report)
     assert cluster.get("n3", "late") == "write"
 
@@ -118,8 +118,8 @@ def declare_lost_and_compare_two_of_five(cluster, report):
     must_work(cluster, stop)
     report = report_with(cluster, doctor, "n2 and n5 have survived", "docker.md#quorum-loss")
     assert commands_in(report) == ([], [])
-    of_n2, of_n5 = stop_and_read_revisions(cluster, "n2", "n5")
-    assert of_n2 == of_n5
+    of_n2, of_n5 = stop_and_read_verdicts(cluster, "n2", "n5")
+    assert of_n2["revision"] == of_n5["revision"]
 
     script = recipe("docker.md", "force-new-cluster")
     (line,) = re.findall(r".* n3 .*\n", script)
@@ -128,10 +128,12 @@ def declare_lost_and_compare_two_of_five(cluster, report):
     must_work(cluster, script.replace("compose up", f"compose {both_files} up"))
 
 
-def stop_and_read_revisions(cluster, *names):
+def stop_and_read_verdicts(cluster, *names):
     must_work(cluster, "docker compose stop")
     outputs = [paste(cluster, recipe("docker.md", "rescue data").replace("n2", name)) for name in names]
-    return [int(re.search(r": revision ([\d,]+)", output.stdout)[1].replace(",", "")) for output in outputs]
+    pattern = r": revision ([\d,]+), .* Last entry: term (\d+), index (\d+)"
+    found = [re.search(pattern, output.stdout) for output in outputs]
+    return [{"revision": each[1], "last entry": (int(each[2]), int(each[3]))} for each in found]
 
 
 def start_the_added_member_and_shrink(cluster, report):

@@ -219,6 +219,9 @@ def test_external_etcd(tmp_path, cause):
             "lack the last change of 1 of the objects: /registry/secrets/default/database.",
             "still have 1 of the objects that were deleted on cp1: /registry/configmaps/default/obsolete.",
         )
+        learner.shell("mv cp1/var/lib/etcd old-data")
+        assert "Cannot tell.\n" in learner.drill("check", code=3)
+        learner.shell("mv old-data cp1/var/lib/etcd")
         learner.shell(late)
         learner.solved()
         assert "Opaque" in learner.shell(solution.splitlines()[-1])

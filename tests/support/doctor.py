@@ -238,11 +238,8 @@ class FaultyCluster:
         outcome = self.run("doctor", "-w=json", "--sample=0s", *timeouts, *flags, at=at)
         assert outcome.out, outcome.error_text
         report = json.loads(outcome.out)
-        assert (
-            outcome.code
-            == report["needs_action"]
-            == any(finding["needs_action"] for finding in report["findings"])
-        )
+        assert report["needs_action"] == any(finding["needs_action"] for finding in report["findings"])
+        assert outcome.code == (1 if report["needs_action"] else 3 if report["cannot_tell"] else 0)
         _reported.append({finding["name"] for finding in report["findings"]})
         report["lost"] = next(
             (finding for finding in report["findings"] if "member remove" in str(finding)), None

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.absence import Evidence
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.server.network.calls import CallError
-from miniraft.server.peers.diagnosis import Evidence, evidence_in, explain_failure
+from miniraft.server.peers.diagnosis import evidence_in, explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, MEMBER_MESSAGE_BYTES, SERVICE, dial, prepare
 from miniraft.server.peers.handshake import START_KEY
 

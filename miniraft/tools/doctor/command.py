@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.command import command
 from miniraft.cli.command_lines import command_line, note_on_variables, shell_word
-from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_arguments
+from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
 from miniraft.cli.flags import DURATION, LIST, Flag, switch
 from miniraft.cli.keys.selection import counted, to_json, wants_json
 from miniraft.cli.options import GLOBAL_FLAGS, Options
 from miniraft.common.advice import Advice, Setting, Shell
 from miniraft.common.deployment import Deployment, container_deployment
+from miniraft.common.judgement import Judgement
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -43,8 +44,9 @@ def doctor(call: Invocation) -> None:
     """Say what is wrong with the cluster, and print the commands that fix it.
 
     It examines all members, also those that --endpoints leaves out, and changes nothing. The exit code is 1
-    if something needs action. A member that does not answer or catch up within --command-timeout is reported.
-    Steps that remove a member or discard its data are printed only for the members in --lost.
+    if something needs action, and 3 if doctor cannot tell. A member that does not answer or catch up within
+    --command-timeout is reported. Steps that remove a member or discard its data are printed only for the
+    members in --lost.
 
     With --from-log it reads logs of etcd or miniraft, opens no connection, and judges the state at their end:
       doctor --from-log n1.log n2.log.gz
@@ -59,8 +61,8 @@ def doctor(call: Invocation) -> None:
     else:
         for line in _lines(report, _notes_on_commands(call)):
             call.console.line(line)
-    if report.needs_action:
-        raise SilentExit(ExitCode.ERROR)
+    if report.is_healthy is not Judgement.YES:
+        raise SilentExit(report.is_healthy.value)
 
 
 def _notes_on_commands(call: Invocation) -> list[str]:
@@ -185,5 +187,5 @@ def _lines(report: Report, notes: list[str]) -> Iterator[str]:
     if problems:
         verdict = f"{counted(problems, 'problem')} to fix."
     elif report.cannot_tell:
-        verdict = "No problem is certain, but the log cannot tell whether all is well."
+        verdict = "No problem is certain, but doctor cannot tell whether all is well."
     yield f"\n{verdict}" if report.findings or report.unchecked else verdict

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Shell
 from miniraft.common.deployment import Deployment
-from miniraft.common.loss import Loss
+from miniraft.common.loss import Loss, Probed
 from miniraft.tools.doctor.report import Command, Unchecked
 
 if TYPE_CHECKING:
@@ -162,6 +162,7 @@ class Facts:
     loss: Loss = field(default_factory=Loss)  # what that permits
     container: Deployment | None = None  # the one in which doctor runs
     peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only in case of doubt
+    probed: dict[int, Probed] = field(default_factory=dict)  # the peer URLs by member ID; only for --lost
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)

@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -15,6 +15,7 @@ from miniraft.cli.splits import Standpoint, sides_of
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.transport.endpoints import address, connect, host_and_port, uses_tls
+from miniraft.common.deployment import Deployment
 from miniraft.common.gotext import humanize_bytes
 from miniraft.common.system import REFUSAL_SECONDS
 from miniraft.tools.doctor.facts import (
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from miniraft.client import Client
     from miniraft.client.transport.certificates import File
     from miniraft.client.transport.diagnosis import Cause
-    from miniraft.common.deployment import Deployment
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -246,16 +246,22 @@ class _Gatherer:
         self._facts.closed_peer_urls = [url for url, is_refused in closed if is_refused]
 
     def _ask_at_peer_url(self, member: pb.Member) -> None:
-        from miniraft.cli.liveness import sign_of_life
+        from miniraft.cli.liveness import look_for_member
 
-        facts, timeout_seconds = self._facts, self._settings.timeout_seconds
+        facts = self._facts
+        look_for = partial(
+            look_for_member,
+            timeout_seconds=self._settings.timeout_seconds,
+            running_members_resolve=self._settings.container is Deployment.COMPOSE,
+        )
         state = facts.state_of(member)
         if state is MemberState.SILENT or (state is MemberState.DOWN and has_never_joined(member)):
             # A member that waits on an empty directory serves no /members yet. So its peer URLs are asked
             # for /version, as client URLs are.
-            facts.peer_answers[member.ID] = sign_of_life(member.peerURLs, (), timeout_seconds)
-        elif facts.lost and state is not MemberState.ANSWERING:
-            facts.peer_answers[member.ID] = sign_of_life((), member.peerURLs, timeout_seconds)
+            facts.peer_answers[member.ID] = look_for(member.peerURLs, ()).sign_of_life
+        if facts.lost and facts.state_of(member) in (MemberState.DOWN, MemberState.HIDDEN):
+            facts.probed[member.ID] = look_for((), member.peerURLs)
+            facts.peer_answers[member.ID] = facts.probed[member.ID].sign_of_life
 
     # How they are ---------------------------------------------------------------------------
     def _look(self, url: str, status: pb.StatusResponse) -> Look:

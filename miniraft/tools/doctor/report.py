@@ -7,6 +7,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from miniraft.cli.command_lines import shell_line, spelled
 from miniraft.common.advice import Break, Shell, prose_and_commands
+from miniraft.common.judgement import Judgement
 
 Line = TypeVar("Line")
 
@@ -63,9 +64,14 @@ class Report:
     summary: str
     findings: tuple[Finding[str], ...]
     unchecked: tuple[Unchecked, ...]
-    cannot_tell: bool = False  # a log leaves open whether its member is healthy
+    cannot_tell: bool = False  # the evidence leaves open whether the members are healthy
 
     @property
     def needs_action(self) -> bool:
         """Whether any finding needs action."""
         return any(finding.needs_action for finding in self.findings)
+
+    @property
+    def is_healthy(self) -> Judgement:
+        """The report's verdict."""
+        return Judgement.of(is_refuted=self.needs_action, is_proven=not self.cannot_tell)

@@ -8,7 +8,7 @@ state's gaps from the other states, and replays the log on it. Whatever cannot b
 `evidence` defines the terms.
 
 A result is complete only if there is no doubt. If a plan ends with one, the next is tried.
-Intact files can still be stale: `judging/roster` says whether their member was a voter, and
+Intact files can still be stale: `judging/majorities` says whether other members may have more, and
 `judging/replacing` stops a restore over a directory that has newer data. `tests/tools/rescue/generator.py`
 checks that the doubts cover every difference from the true keyspace.
 

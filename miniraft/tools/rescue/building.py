@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from miniraft.common.judgement import Judgement
 from miniraft.common.progress import Progress
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.position import FIRST_TERM, store_position
@@ -20,6 +21,7 @@ from miniraft.tools.rescue.evidence import Caveat, CaveatKind, revision_at
 from miniraft.tools.rescue.judging.diagnosis import diagnose
 from miniraft.tools.rescue.judging.foreign_pages import widen_gaps
 from miniraft.tools.rescue.judging.histories import sort_out
+from miniraft.tools.rescue.judging.majorities import why_others_may_have_more
 from miniraft.tools.rescue.judging.merging import Merge
 from miniraft.tools.rescue.judging.plans import (
     LOST_LEASE_TTL_SECONDS,
@@ -83,10 +85,12 @@ class Saved:
     damaged_values: dict[str, int]  # how many, by file
     lagging: list[State]  # they lack writes that their index says they have
     needs_release: bool  # --etcd-version would remove a doubt
+    # What members whose logs are missing may have. No other plan could remove these doubts.
+    doubts_about_others: list[Caveat] = field(default_factory=list)
 
     @property
-    def is_complete(self) -> bool:
-        """Whether nothing is in doubt."""
+    def is_whole(self) -> bool:
+        """Whether it has all that the given members had."""
         return not (self.doubts or self.listed)
 
 
@@ -99,6 +103,13 @@ class Outcome:
     unused_backups: dict[str, str]  # each with the reason
     saved: Saved | None
     roster: Roster
+
+    @property
+    def is_complete(self) -> Judgement:
+        """Whether the result has every write that the cluster has acknowledged."""
+        saved = self.saved
+        is_proven = saved is not None and saved.is_whole and not saved.doubts_about_others
+        return Judgement.of(is_refuted=saved is None, is_proven=is_proven)
 
 
 def rescue(
@@ -126,7 +137,7 @@ def rescue(
             best, worse = sorted((best, saved), key=_severity)
             worse.store_file.unlink()
         best = best or saved
-        if best.is_complete:
+        if best.is_whole:
             break
     faults = found.left_out
     roster = roster_of(
@@ -136,8 +147,10 @@ def rescue(
         best.doubts += _doubts_about_the_end(evidence, last_known_index(evidence, found.states), best)
         best.doubts += _doubts_about_the_past(evidence, roster, best)
         best.doubts += _doubts_about_repairs(evidence, faults)
+        if cause := why_others_may_have_more(evidence, roster):
+            best.doubts_about_others = _later_writes(cause, best)
         faults |= dict.fromkeys(best.lagging, "it lacks writes that it claims to have")
-    if best is not None and not (best.counts["keys"] or best.is_complete):
+    if best is not None and not (best.counts["keys"] or best.is_whole):
         best = None
     values = best.damaged_values if best else {}
     unused = {

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from miniraft.common.deployment import Deployment, container_deployment
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
 from miniraft.common.progress import Progress, saying_if_stopped
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
     from miniraft.tools.rescue.building import Outcome
     from miniraft.tools.rescue.evidence import Evidence
 
-_EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
 _PROBE_TIMEOUT_SECONDS = 3.0
 _PATH = click.Path(path_type=Path, readable=False)
 
@@ -51,7 +51,7 @@ _PATH = click.Path(path_type=Path, readable=False)
     metavar="NAME,...",
     multiple=True,
     help="The members that can never start on their data again, or 'all'. If they are a majority and none "
-    "answers, print the commands that restore the cluster.",
+    "may be running, print the commands that restore the cluster.",
 )
 @click.option(
     "--initial-cluster",
@@ -93,7 +93,8 @@ def command(
     members that you have. Nothing in them is changed, and no member needs to run. The tests cover etcd 3.4
     and 3.5; files of 3.6 and 3.7 are accepted too.
 
-    Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
+    Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved. A complete
+    result needs the logs of two of three members, or three of five.
     """
     from miniraft.cli.keys.selection import to_json
     from miniraft.etcd_files.packed import scratch_directory
@@ -118,7 +119,7 @@ def command(
         click.echo(to_json(report.fields(outcome, output, steps)))
     else:
         click.echo("\n".join(map(printable, report.lines(outcome, output, steps))))
-    return _EXIT_CODES[report.verdict(outcome)]
+    return outcome.is_complete.value
 
 
 def _declared(lost: str, outcome: Outcome) -> Loss:
@@ -128,18 +129,31 @@ def _declared(lost: str, outcome: Outcome) -> Loss:
     """
     if not lost:
         return Loss()
-    from miniraft.cli.liveness import sign_of_life
+    from miniraft.cli.liveness import look_for_member
     from miniraft.cli.parallel import in_parallel
     from miniraft.tools.rescue.judging.roster import label
 
     locked = {directory.id: directory.name for directory in outcome.evidence.members if directory.is_in_use}
 
     def observe(member: MemberInfo) -> Observed:
+        is_voter = not member.is_learner
         if member.id in locked:
-            sign = f"it has locked {locked[member.id]}"
-        else:  # a further client URL may be a load balancer's
-            sign = sign_of_life(member.client_urls[:1], member.peer_urls, _PROBE_TIMEOUT_SECONDS)
-        return Observed(member.id, label(member), not member.is_learner, sign)
+            return Observed(member.id, label(member), is_voter, f"it has locked {locked[member.id]}")
+        # A further client URL may be a load balancer's.
+        probed = look_for_member(
+            member.client_urls[:1],
+            member.peer_urls,
+            _PROBE_TIMEOUT_SECONDS,
+            running_members_resolve=container_deployment(os.environ) is Deployment.COMPOSE,
+        )
+        return Observed(
+            member.id,
+            label(member),
+            is_voter,
+            probed.sign_of_life,
+            probed=probed,
+            has_joined=bool(member.name),
+        )
 
     return declare(lost, in_parallel(observe, outcome.roster.members))
 

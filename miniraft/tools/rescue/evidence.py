@@ -171,6 +171,8 @@ class MemberLog:
     broken_file: str = ""
     # A copy from before a repair that has committed entries which the member has since replaced.
     abandoned_file: str = ""
+    # How many voters miniraft's log names at its last segment's snapshot. etcd's log names none there.
+    voter_count: int = 0
     has_lost_end: bool = False  # etcd has truncated an unreadable end, and the member has written more since
 
 

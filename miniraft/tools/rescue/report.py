@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.cli.keys.selection import counted, key_fields
 from miniraft.cli.keys.values import word
+from miniraft.common.judgement import Judgement
 from miniraft.tools.rescue.judging.diagnosis import ONLY_A_DATABASE, circumstances
-from miniraft.tools.rescue.judging.roster import MemberRole
+from miniraft.tools.rescue.judging.replacing import newest_entry
 from miniraft.tools.rescue.judging.upgrades import upgrade_hazards
 
 if TYPE_CHECKING:
@@ -16,18 +17,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.tools.rescue.building import Outcome, Saved
-    from miniraft.tools.rescue.evidence import SalvagedData
+    from miniraft.tools.rescue.evidence import Caveat, SalvagedData
     from miniraft.tools.rescue.judging.diagnosis import Finding
     from miniraft.tools.rescue.steps import Step
 
 _SHOWN = 20  # doubts, and keys for each reason
-
-
-def verdict(outcome: Outcome) -> str:
-    """Returns "complete", "incomplete" or "nothing"."""
-    if outcome.saved is None:
-        return "nothing"
-    return "complete" if outcome.saved.is_complete else "incomplete"
+_VERDICTS = {Judgement.YES: "complete", Judgement.CANNOT_TELL: "incomplete", Judgement.NO: "nothing"}
 
 
 def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Iterator[str]:
@@ -81,12 +76,15 @@ def _findings(member: SalvagedData, outcome: Outcome) -> list[Finding]:
 
 def _result(outcome: Outcome, saved: Saved) -> Iterator[str]:
     counts = ", ".join(counted(count, name[:-1]) for name, count in saved.counts.items())
-    title = "COMPLETE" if saved.is_complete else "MAY BE INCOMPLETE"
-    yield f"{title}: revision {saved.revision:,}, with {counts}."
+    title = "COMPLETE" if outcome.is_complete is Judgement.YES else "MAY BE INCOMPLETE"
+    term, index = _last_entry(outcome)
+    last_entry = f" Last entry: term {term}, index {index}." if term else ""
+    yield f"{title}: revision {saved.revision:,}, with {counts}.{last_entry}"
     yield f"  Taken from {'; '.join(_sources(saved))}."
-    yield from (f"  {doubt.sentence}" for doubt in saved.doubts[:_SHOWN])
-    if len(saved.doubts) > _SHOWN:
-        yield f"  ... and {len(saved.doubts) - _SHOWN:,} more; -w json lists all."
+    doubts = _doubts(saved)
+    yield from (f"  {doubt.sentence}" for doubt in doubts[:_SHOWN])
+    if len(doubts) > _SHOWN:
+        yield f"  ... and {len(doubts) - _SHOWN:,} more; -w json lists all."
     for reason, pairs in groupby(
         sorted(saved.listed.items(), key=lambda item: item[::-1]), lambda item: item[1]
     ):
@@ -96,6 +94,15 @@ def _result(outcome: Outcome, saved: Saved) -> Iterator[str]:
         if len(keys) > _SHOWN:
             yield f"    ... and {len(keys) - _SHOWN:,} more; -w json lists all."
     yield from (f"  {note}" for note in _notes(outcome, saved))
+
+
+def _last_entry(outcome: Outcome) -> tuple[int, int]:
+    """Returns the term and index by which survivors are compared. Changes of users raise no revision."""
+    return max(map(newest_entry, outcome.evidence.members), default=(0, 0))
+
+
+def _doubts(saved: Saved) -> list[Caveat]:
+    return [*dict.fromkeys([*saved.doubts, *saved.doubts_about_others])]
 
 
 def _sources(saved: Saved) -> Iterator[str]:
@@ -122,16 +129,10 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
             "empty directory, so do not restore it. Check --data-dir, its mount, and any script that "
             "empties it. The keys are in the old directory, another member's, or a backup."
         )
-    voter_count = len(outcome.roster.voters)
-    voters = (member for member in outcome.findings if outcome.roster.standing(member) is MemberRole.VOTER)
-    ends = {voter.id for voter in voters if voter.log and not voter.log.bad_end}
-    if voter_count > 1 and outcome.evidence.log.uncommitted_count:
+    if len(outcome.roster.voters) > 1 and outcome.evidence.log.uncommitted_count:
         yield "The last entries were kept, although no file shows that they were committed."
-    if 0 < len(ends) <= voter_count - (voter_count // 2 + 1):  # a majority may have had more
-        yield (
-            f"This rests on the log of {len(ends)} of {voter_count} members. If the others went on "
-            "without it, their later writes are not here: name their directories too."
-        )
+    if saved.doubts_about_others:
+        yield "If you have the directories of other members, name them too."
 
 
 def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict[str, Any]:
@@ -140,7 +141,7 @@ def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict
     `output` is the snapshot that was written, if any.
     """
     found: dict[str, Any] = {
-        "verdict": verdict(outcome),
+        "verdict": _VERDICTS[outcome.is_complete],
         "directories": [
             {
                 "path": member.name,
@@ -155,11 +156,13 @@ def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict
         "steps": [step._asdict() for step in steps],
     }
     if saved := outcome.saved:
+        term, index = _last_entry(outcome)
         found |= {
             "revision": saved.revision,
+            "last_entry": {"term": term, "index": index},
             **saved.counts,
             "sources": [*_sources(saved)],
-            "doubts": [doubt._asdict() for doubt in saved.doubts],
+            "doubts": [doubt._asdict() for doubt in _doubts(saved)],
             "keys_in_doubt": [
                 {**key_fields(key), "reason": why} for key, why in sorted(saved.listed.items())
             ],

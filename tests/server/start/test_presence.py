@@ -7,10 +7,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from miniraft.common.absence import Presence
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.server.start.compose import ComposeHeal
-from miniraft.server.start.presence import Presence, Search, may_be_running
+from miniraft.server.start.presence import Search, may_be_running
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port

@@ -10,7 +10,8 @@ def report(data):
     done = run_ours("doctor", "--from-log", "-", "-w=json", stdin=data)
     assert done.out, done.error_text
     found = json.loads(done.out)
-    assert done.code == found["needs_action"] == any(finding["needs_action"] for finding in found["findings"])
+    assert found["needs_action"] == any(finding["needs_action"] for finding in found["findings"])
+    assert done.code == (1 if found["needs_action"] else 3 if found["cannot_tell"] else 0)
     return found
 
 

@@ -19,7 +19,10 @@ from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.client.inspection import Certificate
 from miniraft.client.transport.diagnosis import Cause
+from miniraft.common.absence import Presence
 from miniraft.common.deployment import Deployment
+from miniraft.common.judgement import Judgement
+from miniraft.common.loss import Probed
 from miniraft.tools.doctor import Command
 from miniraft.tools.doctor.checks import judge
 from miniraft.tools.doctor.command import _lines, line_of
@@ -362,6 +365,59 @@ def test_a_declared_loss_is_checked(lost, answering_count, leader, said):
     report = str(judge(facts))
     assert said in report
     assert not re.search("member remove|--force-new-cluster", report)
+
+
+def test_a_member_whose_client_port_is_open_is_not_accepted_as_lost():
+    report = str(with_restarted_survivor(lost="n2,n3,n4,n5"))
+    assert "n2 may be running: https://n2:2379 accepts connections, but does not answer" in report
+    assert "force-new-cluster" not in report
+
+
+@pytest.mark.parametrize("name", ["n3", ""])
+@pytest.mark.parametrize("presence", Presence)
+def test_lost_needs_the_same_evidence_as_a_forced_start(presence, name):
+    facts = cluster(lost="3", probed={3: Probed(presence, "seen")})
+    del facts.answering[2]
+    facts.members[2].name = name
+    accepted = {Presence.GONE, Presence.UNREACHABLE}
+    if not name:  # it has never joined, perhaps because its URL is wrong
+        accepted |= {Presence.UNRESOLVED, Presence.UNKNOWN, Presence.REFUSING}
+    assert ("member remove" in str(judge(facts))) == (presence in accepted)
+
+
+@pytest.mark.parametrize("applied_index", [40, 50])
+def test_the_evidence_for_a_partition_shows_what_is_wrong(applied_index):
+    findings = judge(cluster(member(3, leader=0, raftAppliedIndex=applied_index))).findings
+    (evidence,) = (finding.evidence for finding in findings if finding.name == "lagging")
+    assert evidence[0] == "it knows no leader"
+    assert ("committed entry 50" in str(evidence)) == (applied_index < 50)
+
+
+def test_a_cluster_is_not_called_healthy_unless_its_members_were_seen():
+    assert judge(cluster()).is_healthy is Judgement.YES
+    unlisted, fallen_silent = cluster(), cluster()
+    unlisted.members = []
+    fallen_silent.answering[2].last = fallen_silent.answering[2].first
+    for report in map(judge, (unlisted, fallen_silent)):
+        assert report.is_healthy is Judgement.CANNOT_TELL
+        assert "Nothing needs action" not in "".join(_lines(report, []))
+
+
+def test_a_copy_does_not_outvote_a_member():
+    facts = cluster(member(2, now="miniraft_keyspace_replaced_time_seconds 5\n"))
+    for hashed, value in zip(facts.answering, (1, 1, 2), strict=True):
+        hashed.hash = Hash(100, 0, value)
+    (finding,) = judge(facts).findings
+    assert "n2 got another member's data" in finding.advice
+    assert ["snapshot save" in line for line in finding.commands] == [True] * 3
+
+
+@pytest.mark.parametrize("revision", [99, 100])
+def test_equal_hashes_do_not_clear_the_alarm_of_a_member_that_has_missed_a_write(revision):
+    facts = cluster(member(3, revision=revision, errors=["memberID:3 alarm:CORRUPT "]))
+    for hashed in facts.answering:
+        hashed.hash = Hash(revision, 0, 1)
+    assert ("alarm disarm" in str(judge(facts))) == (revision == 100)
 
 
 @pytest.mark.parametrize("line", ["member remove 3", "snapshot restore a.db", "rm -r data"])

@@ -212,7 +212,7 @@ def test_the_state_at_the_end_of_the_log_counts(lines, expected):
 )
 def test_what_the_log_cannot_tell_is_not_called_healthy(lines, is_certain):
     done = run_ours("doctor", "--from-log=-", stdin="\n".join(lines).encode())
-    assert done.code == 0
+    assert done.code == (0 if is_certain else 3)
     assert (b"Nothing needs action" in done.out) == is_certain
     assert (b"miniraft doctor --endpoints" in b" ".join(done.out.split())) != is_certain
 

@@ -37,7 +37,7 @@ from tests.tools.open.histories import SYSTEMS, etcd_version
 from tests.tools.rescue.ageing import Truth, age, database_of
 from tests.tools.rescue.damage import damage
 from tests.tools.rescue.incidents import run_incidents
-from tests.tools.rescue.operating import copy, rescued
+from tests.tools.rescue.operating import copy, lacks_only_other_logs, rescued
 
 SEEDS_OF_A_CLUSTER = 20
 _GIVE_UP_SECONDS = 20  # only for --compare: an etcd that neither serves nor exits
@@ -189,7 +189,10 @@ def run_seed(aged, spare, directory, seed, *, compare=False):
         assert done[member] or not reported["findings"], reported
     current = [kinds for member, kinds in done.items() if member is not aged.lagging]
     has_whole_log = not aged.is_purged and any("log" not in str(kinds) for kinds in current)
-    assert code == 0 or (all(current) and not has_whole_log), f"{line}: not complete"
+    intact_log_count = sum("log" not in str(kinds) for kinds in done.values())
+    may_lack_logs = 2 * intact_log_count <= len(aged.members)
+    is_whole = code == 0 or (may_lack_logs and lacks_only_other_logs(report))
+    assert is_whole or (all(current) and not has_whole_log), f"{line}: not complete"
     counts = Counter({"seeds": 1, report["verdict"]: 1})
     if code != 1:
         served = restored(spare, directory / "rescued.db")

@@ -28,7 +28,7 @@ from tests.support.waiting import retry_until
 from tests.tools.migrate.in_place.etcds import Session, start_etcd
 from tests.tools.rescue.ageing import database_of
 from tests.tools.rescue.damage import PAGE, overwrite
-from tests.tools.rescue.operating import copy, objection, paste, rescued, steps_of
+from tests.tools.rescue.operating import copy, lacks_only_other_logs, objection, paste, rescued, steps_of
 
 _EVENTS = ("add_learner", "add_voter", "promote", "remove", "strand_a_leader", "stop_one", "compact")
 _HARMS = (
@@ -228,7 +228,9 @@ class Incident:
             assert not (is_ordinary and found["standing"] == "voter" and found["findings"]), found
         is_intact = not set(members) & set(self.victims)
         if is_intact and any(entry["standing"] == "voter" for entry in report["directories"]):
-            assert report["verdict"] == "complete", "a false doubt"
+            is_partial = not set(self.voters) <= set(members) or any(member.process for member in members)
+            is_excused = is_partial and lacks_only_other_logs(report)
+            assert report["verdict"] == "complete" or is_excused, "a false doubt"
         for line in (line for step in report["steps"] for line in step["commands"]):
             assert not re.match("etcdctl|miniraft doctor", line), "it would go to the default port"
             assert flags or not re.search("member remove|snapshot restore", line), line
@@ -346,7 +348,7 @@ class Incident:
             assert self.held.get(member, set()) <= served, f"{member.name} had more"
         if self.acknowledged <= served:
             return "restored whole"
-        is_noted = re.search(f"later writes|{_NO_KEY}", str(report.get("notes")))
+        is_noted = re.search(_NO_KEY, str(report.get("notes")))
         assert report["verdict"] != "complete" or is_noted, "a silent loss"
         return "restored, and the loss was reported" if served else "nothing was left"
 

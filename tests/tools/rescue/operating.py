@@ -51,3 +51,10 @@ def objection(report, data):
     except RescueError as error:
         return str(error)
     return ""
+
+
+def lacks_only_other_logs(report):
+    """Whether the report's only doubt is that members whose logs it lacks may have later writes."""
+    sentences = [doubt["sentence"] for doubt in report.get("doubts", ())]
+    is_first = len(sentences) == 3 and sentences[0].startswith("This rests on the whole log of")
+    return is_first and not report["keys_in_doubt"]

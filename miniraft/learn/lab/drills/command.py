@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from miniraft.common.judgement import Judgement
 from miniraft.common.program import run_command
 from miniraft.common.progress import show_step
 from miniraft.common.stopping import cleaning_up_before_stopping
@@ -242,19 +243,22 @@ def solution(site: Site) -> None:
 
 @_subcommand
 def check(site: Site) -> None:
-    """Judge the cluster's state. Says what is missing, and exits with 1, unless the task is solved."""
+    """Judge the cluster's state. Exits with 1 if the task is not solved, and with 3 if it cannot tell."""
     from miniraft.errors import EtcdError
-    from miniraft.learn.lab.drills.judge import Unsolved
+    from miniraft.learn.lab.drills.judge import CannotTell, Unsolved
 
     control.ask(site)
     with _opened(site) as drill:
         drill.judge.is_advising = True
         try:
             achieved = drill.check()
+        except CannotTell as doubt:
+            click.echo(f"{click.style('Cannot tell.', fg='yellow')}\n{_wrapped(str(doubt))}")
+            raise click.exceptions.Exit(Judgement.CANNOT_TELL.value) from None
         except (Unsolved, EtcdError) as missing:
             click.echo(f"{click.style('Not solved.', fg='red')}\n{_wrapped(str(missing))}")
             click.echo("For a hint: miniraft drill hint")
-            raise click.exceptions.Exit(1) from None
+            raise click.exceptions.Exit(Judgement.NO.value) from None
     click.echo(f"{click.style('Solved.', fg='green')}\n{_wrapped(achieved)}")
     if site.cause:
         click.echo(f"This cause comes again with: miniraft drill start {site.drill} --cause {site.cause}")

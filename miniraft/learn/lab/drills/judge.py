@@ -41,6 +41,10 @@ class Unsolved(Exception):
     """The task is not done. The message says what is missing."""
 
 
+class CannotTell(Unsolved):
+    """No fault was found, but what the task asks for could not be checked."""
+
+
 class NoMajority(Unsolved):
     """Too few of the voting members run."""
 
@@ -143,7 +147,7 @@ class Judge:
             content = node.manifest.with_name(status.manifest).read_bytes()
             return read_static_pod(content, self._site, node, program)
         except (OSError, ManifestError):
-            raise Unsolved(f"The manifest of {node.name} has just changed; check again.") from None
+            raise CannotTell(f"The manifest of {node.name} has just changed; check again.") from None
 
     def expect_serving(self, nodes: Sequence[EtcdNode]) -> None:
         """Waits until each node's member serves, and checks that a restart would work. Raises Unsolved."""

@@ -64,7 +64,16 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
             sorted(findings, key=lambda finding: (not finding.needs_action, finding.name in _CONSEQUENCES))
         ),
         tuple(Unchecked(*map(printable, item)) for item in unchecked),
+        cannot_tell=not (facts.is_backup or _has_seen_the_members(facts)),
     )
+
+
+def _has_seen_the_members(facts: Facts) -> bool:
+    """Whether doctor knows who the members are, and none of them has stopped answering meanwhile.
+
+    Most checks pass over a member that gave no second status, so their silence would prove nothing.
+    """
+    return bool(facts.members) and all(member.answered_twice for member in facts.answering)
 
 
 def _printable_advice(advice: str) -> Advice:

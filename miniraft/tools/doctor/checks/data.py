@@ -276,16 +276,26 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
     keeping = "stop the others, and run doctor with their names in --lost"
     if not can_stop_members(facts):
         keeping = f"follow {quorum_recipe(facts)}"
-    advice = (
-        "No majority agrees. Save a snapshot of each, and compare them with 'miniraft open'. To keep only one"
-        f" member's data, {keeping}."
+    comparing = (
+        "Save a snapshot of each, and compare them with 'miniraft open'. To keep only one member's data,"
+        f" {keeping}."
     )
+    advice = f"No majority agrees. {comparing}"
     commands = tuple(
         Command(("snapshot", "save", f"member-{member.id:x}.db"), (member.url,))
         for member in facts.answering
         if member.id in values
     )
-    if facts.voters and 2 * count > len(facts.voters):
+    is_majority = bool(facts.voters) and 2 * count > len(facts.voters)
+    copies = [
+        member.name
+        for member in facts.answering
+        if values.get(member.id) == usual and member.metrics.value("miniraft_keyspace_replaced_time_seconds")
+    ]
+    if is_majority and 2 * (count - len(copies)) <= len(facts.voters):
+        doubt = f"A majority agrees, but that proves nothing: {listed(copies)} got another member's data."
+        advice = f"{doubt} {comparing}"
+    elif is_majority:
         odd = next(member_id for member_id, value in values.items() if value != usual)
         name = facts.name_of(odd)
         advice = f"A majority agrees, and {name} differs. If you give up its data,"
@@ -306,10 +316,14 @@ def corruption(facts: Facts) -> Results:
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({member.hash for member in facts.answering}) == 1 and facts.answering[0].hash is not None
+    agree = agree and not any(hashes(facts))  # equal hashes do not show that one has missed the last writes
     advice = "Disarm the alarm only once the members agree: " + facts.quoted("doctor", "--hashes") + "."
     commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
-        advice = "All members have the same data now, so disarm the alarm."
+        advice = (
+            "All members have the same keys now, so disarm the alarm. Their users, roles and leases were not"
+            " compared. If the alarm returns, read their logs."
+        )
         commands = facts.command("alarm", "disarm")
     elif facts.members and not present and 0 not in alarmed:
         advice = "That member has been removed, so disarm the alarm."

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
 from miniraft.cli.quorum import count_words
+from miniraft.common.absence import Presence, unresponsive
 from miniraft.common.advice import Advice, Shell
 from miniraft.common.deployment import Deployment, compose_up
-from miniraft.common.loss import Loss, Observed, Permission, declare
+from miniraft.common.loss import Loss, Observed, Permission, Probed, declare
 from miniraft.common.procedures import MISMATCH_RECIPE, REPLACE_RECIPE
 from miniraft.common.urls import Reach, reach_of
 from miniraft.tools.doctor.checks import remedies
@@ -79,6 +80,15 @@ def _sign_of_life(facts: Facts, member: pb.Member) -> str:
     return facts.peer_answers.get(member.ID, "")
 
 
+def _probed(facts: Facts, member: pb.Member) -> Probed:
+    for failure in _failures(facts, member):
+        if failure.other_cluster_id:  # what listens at its URLs is known to be another member
+            return Probed()
+        if failure.is_silent:
+            return Probed(Presence.UNRESPONSIVE, unresponsive(failure.url))
+    return facts.probed.get(member.ID, Probed())
+
+
 def _names(facts: Facts, members: Iterable[pb.Member], *states: MemberState) -> list[str]:
     """Returns the names of those `members` that are in one of the `states`."""
     return sorted(facts.name_of(member.ID) for member in members if facts.state_of(member) in states)
@@ -106,6 +116,8 @@ def declared_loss(facts: Facts) -> Loss:
             not member.isLearner,
             _sign_of_life(facts, member),
             _is_working(facts, member),
+            _probed(facts, member),
+            facts.has_started(member),
         )
         for member in facts.members
     ]
@@ -279,7 +291,8 @@ def _bringing_back(facts: Facts, member: pb.Member, on_cause: str) -> str:
         advice = _START if failures and failures[0].cause.advises_start else f"{_START} {on_cause}"
         # miniraft serves nobody until the list has its address.
         advice += " If its peer URL has changed, run " + url_update(facts, member.ID) + "."
-    return advice + " Only if its data is permanently lost, this command shows how to replace it:"
+    first = "stop it. Then " if is_silent else ""  # --lost is refused while its port is open
+    return advice + f" Only if its data is permanently lost, {first}this command shows how to replace it:"
 
 
 @check
@@ -509,14 +522,19 @@ def lagging(facts: Facts) -> Results:
             continue
         before, now = lagging.first.status.raftAppliedIndex, lagging.status.raftAppliedIndex
         state = "lags behind the others" if lagging.status.leader else "is cut off from the leader"
+        evidence = [] if lagging.status.leader else ["it knows no leader"]
+        if now < facts.first_commit_index:
+            evidence += [
+                f"it has applied entry {now}, {now - before} more than when the examination began",
+                f"by then the cluster had committed entry {facts.first_commit_index}",
+            ]
+        else:
+            evidence.append(f"other members follow the leader {facts.name_of(facts.leader_id)}")
         yield Finding(
             "lagging",
             True,
             f"Member {lagging.name} {state}, so its clients wait or read old data.",
-            (
-                f"it has applied entry {now}, {now - before} more than when the examination began",
-                f"by then the cluster had committed entry {facts.first_commit_index}",
-            ),
+            tuple(evidence),
             "If it has just started, let it catch up. Otherwise check its log, its disk, and the network"
             " between the peer URLs." + healing_partition(facts),
         )

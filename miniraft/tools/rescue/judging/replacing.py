@@ -48,8 +48,8 @@ def seen_in(evidence: Evidence) -> Seen:
     """Returns the value for --before-restore that describes the directories in `evidence`."""
     members = [member for member in evidence.members if not member.is_blank]
     cluster_id = max((member.log.cluster_id for member in members if member.log), default=0)
-    term, index = max(map(_newest_entry, members), default=(0, 0))
-    return Seen(cluster_id, term, max([index, *map(_committed, members)]), tuple(map(_mark, members)))
+    term, index = max(map(newest_entry, members), default=(0, 0))
+    return Seen(cluster_id, term, max([index, *map(committed_index, members)]), tuple(map(_mark, members)))
 
 
 def objection(member: SalvagedData, seen: Seen, snapshot: State | None) -> str:
@@ -64,8 +64,8 @@ def objection(member: SalvagedData, seen: Seen, snapshot: State | None) -> str:
     cluster_id = member.log.cluster_id if member.log else 0
     if cluster_id and seen.cluster_id and cluster_id != seen.cluster_id:
         return f"is of another cluster, {cluster_id:x}, or has been restored already. {_CHOOSE}"
-    term, index = _newest_entry(member)
-    if (term, index) > (seen.term, seen.last_index) or _committed(member) > seen.last_index:
+    term, index = newest_entry(member)
+    if (term, index) > (seen.term, seen.last_index) or committed_index(member) > seen.last_index:
         return (
             f"is newer than the snapshot: it has entry {index:,} of term {term}, and the snapshot ends with "
             f"entry {seen.last_index:,} of term {seen.term}. {_MAY_SERVE}"
@@ -93,13 +93,14 @@ def _of_contents(member: SalvagedData, snapshot: State) -> str:
     return ""
 
 
-def _newest_entry(member: SalvagedData) -> tuple[int, int]:
+def newest_entry(member: SalvagedData) -> tuple[int, int]:
     """Returns the term and index of a member's newest entry, which compare as Raft compares logs (5.4.1)."""
     of_log = (member.log.last_term, member.log.last_index) if member.log else (0, 0)
     return max([of_log, *((state.term, state.index) for state in member.states)])
 
 
-def _committed(member: SalvagedData) -> int:
+def committed_index(member: SalvagedData) -> int:
+    """Returns the highest index that a member's files show to be committed."""
     indexes = [*(state.index for state in member.states), *member.snap_files.values()]
     return max([member.log.commit if member.log else 0, *indexes])
 
@@ -112,5 +113,5 @@ def _revision(member: SalvagedData) -> int:
 def _mark(member: SalvagedData) -> int:
     """Returns a fingerprint of a directory: the same for a copy, but different once the member writes."""
     puts = [record.pair for state in member.states[:1] for record in state.last_puts]
-    facts = member.id, _newest_entry(member), _committed(member), _revision(member), puts
+    facts = member.id, newest_entry(member), committed_index(member), _revision(member), puts
     return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:_MARK_BYTES])

@@ -206,6 +206,7 @@ def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | 
         if header.kind == own.RecordKind.SEGMENT:
             head = own.decode_head(payload)
             facts.cluster_id, facts.member_id = head.metadata
+            facts.voter_count = len(head.snapshot.config.voters)
             records = counting_at_once(head.snapshot) if head.first_index == head.snapshot.index + 1 else ()
         else:
             records = decode_own_record(header.kind, payload)

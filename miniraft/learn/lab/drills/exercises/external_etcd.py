@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from miniraft.client import prefix
 from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
-from miniraft.learn.lab.drills.judge import Unsolved
+from miniraft.learn.lab.drills.judge import CannotTell, Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
 from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 TEMPLATE = "root/etcd.yaml"
 _SECRETS = "namespaces/default/secrets"
+_SECRET_KEY = b"/registry/secrets/default/database"
 # What Kubernetes creates, updates and deletes by itself, so that the learner cannot lose it
 _AUTOMATIC = re.compile(
     rb"/registry/((events|leases|masterleases|peerserverleases|minions)/|pods/kube-system/.*-cp1$"
@@ -85,7 +86,8 @@ class ExternalEtcd(Drill):
             begin from in {TEMPLATE}.
 
             Move the data to an etcd cluster on these three hosts, so that any one of them may fail, and stop
-            the etcd on cp1. No object may be lost. The API server may be down meanwhile.
+            the etcd on cp1, but keep its data directory. No object may be lost. The API server may be down
+            meanwhile.
             """
 
     def hints(self) -> list[str]:
@@ -140,7 +142,7 @@ class ExternalEtcd(Drill):
         hosts = self.nodes[1:]
         self.judge.expect_serving(hosts)
         for host in hosts:
-            stored = self.judge.client(host).get("/registry/secrets/default/database", serializable=True)
+            stored = self.judge.client(host).get(_SECRET_KEY, serializable=True)
             if stored is None or self.site.facts["uid"].encode() not in stored.value:
                 raise Unsolved(
                     f"The etcd on {host.name} lacks the cluster's objects, such as the Secret `database`. "
@@ -179,8 +181,12 @@ class ExternalEtcd(Drill):
         self.expect_controllers_unharmed()
         achieved = "The API server uses all three hosts, which are one cluster."
         left_behind = history_in(self.cp1.data)
-        if not left_behind.records:
-            return f"{achieved} cp1's data directory cannot be read, so the objects were not compared."
+        if _SECRET_KEY not in left_behind.records:  # also if an empty etcd has run there since
+            raise CannotTell(
+                f"{achieved} But {self.site.short(self.cp1.data)} no longer has the old data, so nothing "
+                "shows whether an object was lost. Keep old data until you have checked its copy. If you "
+                f"have moved that directory, put it back. Otherwise {self.judge.begin_again}"
+            )
         self._expect_moved(left_behind)
         return f"{achieved} They have every object that cp1 had, with its last change."
 
