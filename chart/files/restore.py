@@ -136,6 +136,17 @@ def check_newest_is_meant(found: list[re.Match[str]], place: str) -> None:
         sys.exit("\n  ".join([problem, *choices, f"{found[-1][0]} (the newest)"]))
 
 
+def check_none_is_marked(found: list[re.Match[str]], names: list[str], place: str) -> None:
+    """Exits if `miniraft backup` has marked an earlier backup, whose data the newest one may lack."""
+    if marked := [match[0] for match in found[:-1] if f"{match[0]}.keep" in names]:
+        problem = (
+            f"Nothing was restored, because the cluster may have lost data between the backups in {place}. "
+            "Name the backup that you want in restore.file:"
+        )
+        choices = [f"{name} (the last one before a possible loss)" for name in marked]
+        sys.exit("\n  ".join([problem, *choices, f"{found[-1][0]} (the newest)"]))
+
+
 def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | None, list[str]]:
     """Chooses the backup to restore: `place` if it is a file, or else the newest intact one in it.
 
@@ -143,8 +154,10 @@ def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | No
     """
     if source.is_file(place):
         return place, None if place == restored else source.fetch(place), []
-    found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=itemgetter("time"))
+    names = source.names(place)
+    found = sorted(filter(None, map(BACKUP.fullmatch, names)), key=itemgetter("time"))
     check_newest_is_meant(found, place)
+    check_none_is_marked(found, names, place)
     warnings = []
     while found:
         newest = found.pop()

@@ -78,7 +78,7 @@ def warn(message: str) -> None:
     help="A member and the hosts at which it is reached; can be repeated. The certificate also covers "
     "the member's name, localhost, 127.0.0.1 and ::1. If you give no hosts, an existing certificate keeps "
     "the hosts that it has. Default: one member called default; with --renew or --new-key, the members "
-    "that have certificates in the directory.",
+    "that have certificates in the directory; with --client, none.",
 )
 @click.option("--client-cn", help="Common name (the etcd user) of client.crt. Default: as it is, or root.")
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
@@ -88,7 +88,11 @@ def warn(message: str) -> None:
     help="Give the certificates of --client no common name. They then name no user, and their clients log "
     "in with a password. With authentication, the JSON API accepts no other certificate.",
 )
-@click.option("--days", default=365, show_default=True, help="Validity of the certificates, in days.")
+@click.option(
+    "--days",
+    type=int,
+    help="Validity of the certificates, in days. Default: 365, or as long as the one that is replaced.",
+)
 @click.option("--ca-days", default=3650, show_default=True, help="Validity of the two CAs, in days.")
 @click.option("--owner", metavar="UID:GID", help="Make this user and group own the files (requires root).")
 @click.option(
@@ -96,7 +100,7 @@ def warn(message: str) -> None:
     is_flag=True,
     help="Renew the certificates that expire within 30 days, or lack a given host or common name. "
     "Keys, CAs and all other fields are kept. A certificate that a revocation list in the directory names "
-    "is not renewed.",
+    "is not renewed. The exit code is 1 if anything else that is due, such as a CA, could not be renewed.",
 )
 @click.option(
     "--new-key",
@@ -115,7 +119,7 @@ def command(
     client_cn: str | None,
     clients: tuple[str, ...],
     no_common_name: bool,
-    days: int,
+    days: int | None,
     ca_days: int,
     owner: str | None,
     renew: bool,
@@ -126,7 +130,8 @@ def command(
     if context.invoked_subcommand is not None:
         return
     directory = Path(out)
-    default_members = () if renew or new_keys else (Member("default", ()),)
+    is_about_existing = renew or new_keys or clients or (client_cn and any(directory.glob("*-server.crt")))
+    default_members = () if is_about_existing else (Member("default", ()),)
     request = Request(
         members=tuple(map(parse_member, members)) or default_members,
         client_name=client_cn,

@@ -102,7 +102,7 @@ def make_leaf(
 def copy_leaf(
     old: x509.Certificate,
     issuer: Issuer,
-    days: int,
+    days: int | None,
     *,
     key: ec.EllipticCurvePrivateKey | None = None,
     common_name: str = "",
@@ -110,7 +110,7 @@ def copy_leaf(
 ) -> x509.Certificate:
     """Returns a copy of a certificate of this issuer, with new dates and a new serial number.
 
-    `key`, `common_name` and `hosts` replace those of `old` if they are given. Everything else is copied
+    `days`, `key`, `common_name` and `hosts` replace those of `old` if they are given. All else is copied
     without being interpreted, because somebody may have signed `old` by hand, for a purpose that we do not
     know. Raises ValueError if it cannot be copied, for example because it repeats an extension.
     """
@@ -128,7 +128,13 @@ def copy_leaf(
         ]
     subject = _with_common_name(old.subject, common_name) if common_name else old.subject
     public_key = key.public_key() if key else old.public_key()
-    builder = _builder(subject, old.issuer, public_key, days, issuer.certificate.not_valid_after_utc)
+    if days is None:
+        # The CA's end does not shorten it, or each later renewal would pass on the shortened life.
+        life = old.not_valid_after_utc - old.not_valid_before_utc
+        since = datetime.now(UTC).replace(microsecond=0) - min(CLOCK_SKEW, life / 10)
+        builder = _builder(subject, old.issuer, public_key, life.days + 1, since + life, since=since)
+    else:
+        builder = _builder(subject, old.issuer, public_key, days, issuer.certificate.not_valid_after_utc)
     for oid, is_critical, value in extensions:
         builder = builder.add_extension(
             x509.UnrecognizedExtension(x509.ObjectIdentifier(oid), value), is_critical

@@ -33,11 +33,12 @@ class Request(NamedTuple):
     members: tuple[Member, ...]  # empty: the members and clients that the directory has
     client_name: str | None = None  # common name of client.crt, which etcd uses as the user name
     extra_clients: tuple[str, ...] = ()
-    days: int = 365
+    days: int | None = None  # None: a year for a new certificate, and the same life again for an existing one
     ca_days: int = 3650
     renew: bool = False  # replace certificates that expire soon or lack a host
     new_keys: tuple[str, ...] = ()  # replace these keys and certificates: a member's name, or client-NAME
     no_common_name: bool = False  # for `extra_clients`, which then log in with a password
+    needs_client: bool = False  # create client.crt for root even if somebody has deleted it
 
 
 class Leaf(NamedTuple):
@@ -78,7 +79,7 @@ def _named(request: Request, existing: Existing) -> Iterator[Leaf]:
         yield _of_member(member, "peer", existing)
     if request.client_name:
         yield Leaf("client", "client", request.client_name, is_name_given=True)
-    elif request.members:
+    elif request.members and (request.needs_client or not existing or "client" in existing):
         yield _of_client("client", existing)
     for name in dict.fromkeys(request.extra_clients):
         leaf = _of_client(f"client-{name}", existing)

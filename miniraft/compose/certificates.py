@@ -53,6 +53,6 @@ def issue(certs: Path, ca_keys: Path, *, clients: tuple[str, ...] = (), renew: b
             elif is_new:  # with the old key, the deleted certificates would stay valid
                 (ca_keys / key).unlink(missing_ok=True)
         directory = _SplitDirectory(shared, private)
-        make(directory, Request(_MEMBERS, extra_clients=clients, renew=renew))
+        make(directory, Request(_MEMBERS, extra_clients=clients, renew=renew, needs_client=True))
         if renew:  # also the clients of earlier commands
             make(directory, Request((), renew=True), warn)

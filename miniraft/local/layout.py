@@ -355,7 +355,7 @@ def make_certificates(layout: ClusterLayout) -> None:
     from miniraft.certs.leaves import Member, Request
     from miniraft.certs.make import make
 
-    request = Request(tuple(Member(member.name, ()) for member in layout.members))
+    request = Request(tuple(Member(member.name, ()) for member in layout.members), needs_client=True)
     try:
         make(CertificateDirectory(layout.certificates), request)
     except CertificateError as error:

@@ -9,6 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from miniraft.certs import CertificateError
 from miniraft.certs.__main__ import command
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.issue import new_key
@@ -40,7 +41,7 @@ def sign(directory, file, subject, *extensions, days=5, edit=None, key=None):
         x509.Name.from_rfc4514_string(subject),
         key.public_key(),
         x509.random_serial_number(),
-        now - timedelta(days=1),
+        now + timedelta(days=days - 365),
         now + timedelta(days=days),
     )
     for extension in (*extensions, x509.SubjectKeyIdentifier.from_public_key(key.public_key())):
@@ -71,6 +72,13 @@ def certs(directory, *words):
     result = CliRunner().invoke(command, [f"--out={directory}", "--quiet", *words], catch_exceptions=False)
     assert result.exit_code == 0, result.output
     return result.output
+
+
+def failed_renewal(directory):
+    """Returns the warnings and the error of a renewal that has to exit with 1."""
+    result = CliRunner().invoke(command, [f"--out={directory}", "--quiet", "--renew"])
+    assert isinstance(result.exception, CertificateError), result.output
+    return f"{result.output}{result.exception}"
 
 
 def content(directory):

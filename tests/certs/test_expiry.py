@@ -15,7 +15,7 @@ from miniraft.server.start.early_warnings import EarlyWarnings
 from miniraft.tools.doctor.checks.certificates import expiry
 from miniraft.tools.doctor.facts import Seen
 from tests.certs.chains import CA, LOCALHOST, NOW, Certificate
-from tests.certs.files import certs
+from tests.certs.files import failed_renewal
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.tools.doctor.healthy_facts import cluster
@@ -91,12 +91,12 @@ def test_show_says_when_the_chain_ends_first(tmp_path):
 def test_a_renewal_warns_of_an_old_intermediate_ca_that_it_keeps(tmp_path):
     write(tmp_path / "ca.crt", RENEWED_MIDDLE, ROOT)
     write(tmp_path / "client.crt", LEAF, MIDDLE)
-    assert f"client.crt has an intermediate CA that is valid only until {MIDDLE_ENDS}" in certs(
-        tmp_path, "--renew"
+    assert f"client.crt has an intermediate CA that is valid only until {MIDDLE_ENDS}" in failed_renewal(
+        tmp_path
     )
 
 
 def test_a_renewal_warns_of_the_issuer_of_its_ca(tmp_path):
     write(tmp_path / "ca.crt", RENEWED_MIDDLE, OLD_ROOT)
     write(tmp_path / "client.crt", LEAF)
-    assert f"ca.crt expires on {NOW + timedelta(days=1):%Y-%m-%d}" in certs(tmp_path, "--renew")
+    assert f"ca.crt expires on {NOW + timedelta(days=1):%Y-%m-%d}" in failed_renewal(tmp_path)

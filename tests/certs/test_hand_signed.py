@@ -13,7 +13,18 @@ from miniraft.certs import CertificateError
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
 from miniraft.certs.issue import new_key
-from tests.certs.files import MAIL, NAMES, URI, certs, content, expires_soon, read, sign, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import (  # noqa: F401 (a fixture)
+    MAIL,
+    NAMES,
+    URI,
+    certs,
+    content,
+    expires_soon,
+    failed_renewal,
+    read,
+    sign,
+    without_syncs,
+)
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
 
@@ -155,7 +166,7 @@ def test_a_certificate_that_cannot_be_copied_stays_and_is_named(directory):
     with pytest.raises(CertificateError, match=r"client-app\.crt cannot be copied exactly"):
         certs(directory, "--renew", "--client=app")
     assert content(directory) == before
-    assert "client-app.crt cannot be copied exactly" in certs(directory, "--renew")
+    assert "client-app.crt cannot be copied exactly" in failed_renewal(directory)
     assert {name for name, pem in content(directory).items() if pem != before[name]} == {"n1-server.crt"}
 
 
@@ -251,7 +262,7 @@ def test_openssl_sees_only_new_dates_and_a_new_serial_number(directory, file, su
     before = all_but_dates_and_serial(directory, file)
     assert "spiffe://example/app" in before
 
-    assert certs(directory, "--renew") == ""
+    assert certs(directory, "--renew", "--days=365") == ""
     assert not expires_soon(content(directory)[f"{file}.crt"])
     assert all_but_dates_and_serial(directory, file) == before
     openssl(directory, "verify", "-CAfile", f"{ca}.crt", f"{file}.crt")

@@ -12,7 +12,7 @@ from cryptography import x509
 from miniraft.certs import CertificateError
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames, general_name
 from miniraft.compose.certificates import issue
-from tests.certs.files import certs, content, expires_soon, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import certs, content, expires_soon, failed_renewal, read, without_syncs  # noqa: F401 (a fixture)
 from tests.support.requirements import require
 
 MEMBERS = ("n1", "n2", "client-side")
@@ -53,7 +53,7 @@ class RandomCommand:
         self.words += [f"--client-cn={self.user}"] if self.user else []
         self.words += ["--renew"] if self.renews else []
         self.words.append(f"--days={chance.choice((10, 10, 365))}")
-        if not (self.members or self.renews or self.new_keys):
+        if not (self.members or self.renews or self.new_keys or self.clients or self.user):
             self.members = {"default": []}
 
     def check(self, before, after, warnings):
@@ -119,8 +119,33 @@ def test_a_renewal_does_not_bring_deleted_files_back(tmp_path):
 def test_a_client_that_cannot_be_renewed_does_not_hold_up_the_members(tmp_path):
     certs(tmp_path, "--member=n1", "--client=ada", "--days=10")
     (tmp_path / "client-ada.key").unlink()
+    before = content(tmp_path)
+    assert "client-ada.crt has no key file" in failed_renewal(tmp_path)
+    assert content(tmp_path)["n1-peer.crt"] != before["n1-peer.crt"]
+
+
+def test_a_faulty_client_that_is_not_due_is_only_a_warning(tmp_path):
+    certs(tmp_path, "--member=n1", "--client=ada")
+    (tmp_path / "client-ada.key").unlink()
     assert "client-ada.crt has no key file" in certs(tmp_path, "--renew")
-    assert not expires_soon(content(tmp_path)["n1-peer.crt"])
+
+
+@pytest.mark.parametrize("words", ["--renew", "--new-key=client-guest"])
+def test_a_certificate_keeps_the_length_of_its_life(tmp_path, words):
+    certs(tmp_path, "--member=n1")
+    certs(tmp_path, "--client=guest", "--days=1")
+    old = read(tmp_path, "client-guest")
+    certs(tmp_path, words)
+    new = read(tmp_path, "client-guest")
+    assert new.serial_number != old.serial_number
+    assert len({each.not_valid_after_utc - each.not_valid_before_utc for each in (old, new)}) == 1
+
+
+def test_adding_a_client_creates_nothing_else(tmp_path):
+    certs(tmp_path, "--member=n1")
+    before = content(tmp_path)
+    certs(tmp_path, "--client=ada")
+    assert content(tmp_path).keys() - before.keys() == {"client-ada.crt", "client-ada.key"}
 
 
 def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
@@ -128,7 +153,7 @@ def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
     (tmp_path / "n2-peer.key").unlink()
     with pytest.raises(CertificateError, match="--member for each member that you do want, and --client"):
         certs(tmp_path, "--renew", "--days=10")
-    certs(tmp_path, "--renew", "--member=n1", "--client=ada")
+    certs(tmp_path, "--renew", "--member=n1", "--client=ada", "--days=365")
     assert not expires_soon(content(tmp_path)["n1-peer.crt"])
     assert not expires_soon(content(tmp_path)["client-ada.crt"])
 
@@ -141,21 +166,12 @@ def test_leaving_a_member_out_is_not_advised_for_a_faulty_client_crt(tmp_path):
     assert "--member" not in str(error.value)
 
 
-def test_leaving_a_member_out_is_not_advised_if_it_would_create_a_certificate_for_root(tmp_path):
-    certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
-    for file in ("client.crt", "client.key", "n2-peer.key"):
-        (tmp_path / file).unlink()
-    with pytest.raises(CertificateError, match=r"had to skip n2-peer\.crt") as error:
-        certs(tmp_path, "--renew")
-    assert "--member" not in str(error.value)
-
-
 @pytest.mark.parametrize("file", ["n1-peer", "client"])
 def test_a_needed_certificate_that_cannot_be_renewed_fails_the_command_after_the_others(tmp_path, file):
     certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
     (tmp_path / f"{file}.key").unlink()
     with pytest.raises(CertificateError, match=f"had to skip {file}.crt;"):
-        certs(tmp_path, "--renew")
+        certs(tmp_path, "--renew", "--days=365")
     due = [name for name, pem in content(tmp_path).items() if name.endswith(".crt") and expires_soon(pem)]
     assert due == [f"{file}.crt"]
 
@@ -174,15 +190,13 @@ def test_a_failed_run_says_if_it_has_renewed_nothing(tmp_path, missing, words):
     assert content(tmp_path) == before
 
 
-@pytest.mark.parametrize(
-    ("words", "is_for_root"),
-    [("--member=n2", True), ("--renew --member=n1", True), ("--member=n1 --client-cn=app", False)],
-)
-def test_a_certificate_for_root_that_nobody_named_gets_a_warning(tmp_path, words, is_for_root):
-    assert certs(tmp_path, "--member=n1") == ""
+@pytest.mark.parametrize("words", ["--member=n2", "--renew --member=n1", "--client=ada", "--client-cn=root"])
+def test_a_deleted_certificate_for_root_is_created_again_only_by_name(tmp_path, words):
+    certs(tmp_path, "--member=n1")
     for file in tmp_path.glob("client.*"):
         file.unlink()
-    assert ("has been created for the user root" in certs(tmp_path, *words.split())) == is_for_root
+    certs(tmp_path, *words.split())
+    assert (tmp_path / "client.crt").exists() == ("root" in words)
 
 
 def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
@@ -196,7 +210,7 @@ def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
 def test_a_renewal_warns_of_a_ca_that_expires_soon_and_rewrites_nothing_in_vain(tmp_path):
     certs(tmp_path, "--ca-days=20")
     before = content(tmp_path)
-    warnings = certs(tmp_path, "--renew")
+    warnings = failed_renewal(tmp_path)
     assert re.findall(r"the CA (\S+) expires on .*#rotate-the-authority", warnings) == [
         "ca.crt",
         "peer-ca.crt",
@@ -207,7 +221,7 @@ def test_a_renewal_warns_of_a_ca_that_expires_soon_and_rewrites_nothing_in_vain(
 def test_a_renewal_warns_if_the_ca_cuts_it_short(tmp_path):
     assert certs(tmp_path, "--ca-days=100", "--days=10") == ""
     assert certs(tmp_path, "--renew", "--days=20") == ""
-    assert "the CA ca.crt expires on" in certs(tmp_path, "--renew")
+    assert "the CA ca.crt expires on" in certs(tmp_path, "--renew", "--days=365")
     assert certs(tmp_path, "--renew") == ""
 
 
@@ -252,10 +266,11 @@ def test_compose_renews_every_certificate_as_it_is(tmp_path):
     shared = tmp_path / "certs"
     certs(shared, "--member=n1=a.example", "--client-cn=app", "--client=ada", "--days=10")
     before = {name: names_in(pem) for name, pem in content(shared).items() if name.endswith(".crt")}
+    old = content(shared)
     issue(shared, tmp_path / "keys", renew=True)
     after = content(shared)
     assert {name: names_in(after[name]) for name in before} == before
-    assert not any(expires_soon(after[name]) for name in before)
+    assert {name for name in before if after[name] == old[name]} == {"ca.crt", "peer-ca.crt"}
 
 
 def test_a_refused_owner_leaves_no_directory(tmp_path, monkeypatch):

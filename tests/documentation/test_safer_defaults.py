@@ -205,3 +205,16 @@ def test_make_mirror_finds_keys_that_the_source_lacks(system, address):
     with system.running(address, *words):
         until(lambda: exists(address, b"copy/shared"), "the copy")
     assert exists(address, b"copy/extra")
+
+
+def test_make_mirror_finds_a_key_with_a_lease(system, address):
+    lease = system.must(address, "lease", "grant", "600").split()[1]
+    system.must(address, "put", "leased/key", "1", f"--lease={lease}")
+    words = ["make-mirror", "--prefix=leased/", "--dest-prefix=permanent/", address]
+    if not system.is_etcd:
+        assert system.run(address, *words).code != 0
+        assert not exists(address, b"permanent/key")
+        words.append("--drop-leases")
+    with system.running(address, *words):
+        until(lambda: exists(address, b"permanent/key"), "the copy")
+    assert "permanent/key" not in system.must(address, "lease", "timetolive", "--keys", lease)

@@ -57,6 +57,7 @@ COMMANDS = {
     "make-mirror": (
         "--prefix --rev --max-txn-ops --dest-prefix --no-dest-prefix --dest-cert --dest-key --dest-cacert"
         " --dest-insecure-transport --dest-user --dest-password --delete-extra-keys --keep-extra-keys"
+        " --skip-leased-keys --drop-leases"
     ),
     "check perf": _SCALE,
     "check datascale": _SCALE,

@@ -80,3 +80,27 @@ def test_a_stopped_mirror_prints_the_revision_from_which_it_resumes(etcd, tmp_pa
     etcd.client.delete("a/1")
     with running(tmp_path, *mirror(etcd, f"--rev={printed}")):
         until(lambda: names(etcd, "b/") == ["2"], "the deletion")
+
+
+def test_a_key_with_a_lease_stops_the_mirror_until_the_user_has_chosen(etcd):
+    start = etcd.client.put("a/1", "1").revision
+    leased = etcd.client.put("a/2", "1", lease=etcd.client.leases.grant(600)).revision
+    copying = run_ours(*mirror(etcd))
+    assert (copying.code, copying.last_error, names(etcd, "b/")) == (1, "Error: the key a/2 has a lease", [])
+    following = run_ours(*mirror(etcd, f"--rev={start}"))
+    assert (following.code, names(etcd, "b/")) == (1, ["1"])
+    assert f"--rev={leased}." in following.error_text
+
+
+def test_skipped_keys_are_neither_copied_nor_deleted_at_the_destination(etcd, tmp_path):
+    lease = etcd.client.leases.grant(600)
+    etcd.client.transaction(then=[put("a/moved", "1", lease=lease), put("a/gets-a-lease", "1")])
+    with running(tmp_path, *mirror(etcd, "--skip-leased-keys")) as run:
+        run.wait_for(b"The first copy is complete")
+        assert names(etcd, "b/") == ["gets-a-lease"]
+        etcd.client.put("b/moved", "by its owner")
+        etcd.client.delete("a/moved")
+        etcd.client.transaction(then=[put(f"a/{name}", "2", lease=lease) for name in ("new", "gets-a-lease")])
+        etcd.client.put("a/z", "1")
+        until(lambda: "z" in names(etcd, "b/"), "the last key")
+    assert names(etcd, "b/") == ["moved", "z"]

@@ -151,6 +151,33 @@ def test_a_cluster_that_lost_its_data_does_not_push_out_its_backups(member, tmp_
     assert [backup.revision for backup in backups_in(names(tmp_path))] == [2, 1, 3]
 
 
+@pytest.mark.parametrize("compacts", [False, True])
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_quick_refill_does_not_hide_a_loss(member, tmp_path, is_emptied, compacts):
+    for name in ("heartbeat", "precious"):
+        member.client.put(name, "1")
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (precious,) = names(tmp_path)
+    if is_emptied:
+        member.reset()
+    for flags in ([], ["--keep=1"]):  # the run that can notice the loss has no --keep
+        revision = [member.client.put("heartbeat", "1") for _ in range(4)][-1].revision
+        if compacts:
+            member.client.compact(revision)
+        done = back_up(member.endpoint, tmp_path, *flags)
+        assert done.code == 0, done.error_text
+    assert (f"{precious} is not deleted" in done.error_text) == is_emptied
+    assert names(tmp_path)[:-1] == ([precious, f"{precious}.keep"] if is_emptied else [])
+
+
+def test_a_backup_that_cannot_be_compared_stays(member, tmp_path):
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (damaged,) = tmp_path.iterdir()
+    damaged.write_bytes(damaged.read_bytes()[:5000])
+    done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert (done.code, damaged.exists(), "could not be compared" in done.error_text) == (0, True, True)
+
+
 def test_the_manuals_alert_fires_without_a_recent_backup(member, tmp_path):
     def is_alerting():
         return subprocess.run(["sh", "-c", recipe("backups.md", "-mmin")], cwd=tmp_path).returncode != 0

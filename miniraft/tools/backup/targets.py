@@ -6,16 +6,18 @@ import hashlib
 import os
 import re
 import tempfile
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.cli.failure import CommandError, bad_arguments
 from miniraft.common import system
 from miniraft.common.shell_commands import install_command
+from miniraft.common.whole_file import partial_path, synced_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from contextlib import AbstractContextManager
 
     from miniraft.cli.console import Console
 
@@ -61,6 +63,9 @@ class Target(Protocol):
     def store(self, file: Path, name: str) -> None:
         """Stores a synced file durably as the backup `name`. After a failure, no backup has that name."""
 
+    def fetched(self, name: str) -> AbstractContextManager[Path]:
+        """Provides a backup as a local file, for a `with` block."""
+
     def delete(self, name: str) -> None:
         """Deletes a backup."""
 
@@ -100,6 +105,9 @@ class DirectoryTarget(Target):
             except OSError:
                 (self._path / name).unlink(missing_ok=True)
                 raise
+
+    def fetched(self, name: str) -> AbstractContextManager[Path]:
+        return nullcontext(self._path / name)
 
     def delete(self, name: str) -> None:
         with self._explaining(f"delete {name} in"):
@@ -181,6 +189,17 @@ class Bucket(Target):
         with file.open("rb") as original:
             if hashlib.file_digest(original, "sha256").digest() != digest.digest():
                 raise CommandError(f"{self.locate('')} returned other bytes than it was sent")
+
+    @contextmanager
+    def fetched(self, name: str) -> Iterator[Path]:
+        with partial_path(self.scratch, ".etcdctl-py-backup-") as partial:
+            with self._explaining(f"read {name} in"), synced_file(partial) as file:
+                found = self._s3.get_object(Bucket=self._bucket, Key=self._prefix + name)
+                with self._console.progress("Reading the previous backup") as progress:
+                    for chunk in found["Body"].iter_chunks(_CHUNK_BYTES):
+                        file.write(chunk)
+                        progress(file.tell(), found["ContentLength"])
+            yield partial
 
     def delete(self, name: str) -> None:
         with self._explaining(f"delete {name} in"):

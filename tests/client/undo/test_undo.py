@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import pickle
 import random
 import threading
 import tracemalloc
@@ -225,6 +226,21 @@ def test_a_revert_and_its_undoing(client, p, seed):
     assert client.plan_revert(prefix(p), past).steps == ()
     assert client.revert(prefix(p), result.undo_revision).written == result.written
     assert state(client, p) == present
+
+
+def test_an_undo_touches_only_what_the_revert_has_written(client, p):
+    past = client.transaction(then=[put(p + name, "old") for name in "abc"]).revision
+    client.transaction(then=[delete(f"{p}a"), put(f"{p}b", "bad"), put(f"{p}c", "bad")])
+    result = client.revert(prefix(p), past)
+    client.transaction(then=[put(p + name, "theirs") for name in "cd"])
+    undone = result.undo()
+    assert (undone.written, undone.conflicts) == (2, (f"{p}c".encode(),))
+    assert [value for value, _ in state(client, p).values()] == [b"bad", b"theirs", b"theirs"]
+    assert pickle.loads(pickle.dumps(result)) == tuple(result) == (result.undo_revision, 3, (), (), ())
+
+    nothing = client.revert(prefix(p), client.put(f"{p}e", "1").revision)
+    client.put(f"{p}f", "theirs")
+    assert nothing.undo().written == 0
 
 
 def test_the_plan_and_only_deleted(client, p):

@@ -28,10 +28,8 @@ def why_others_may_have_more(evidence: Evidence, roster: Roster) -> str:
     needed = voter_count - majority(voter_count) + 1
     if len(witness_ids) >= needed:
         return ""
-    return (
-        f"This rests on the whole log of {len(witness_ids)} of {voter_count} members, and it takes "
-        f"{needed}, of members that are stopped"
-    )
+    running = ", not counting any that still run" if any(voter.is_in_use for voter in voters) else ""
+    return f"This rests on the whole log of {len(witness_ids)} of {voter_count} members{running}"
 
 
 def _has_its_last_entry(member: SalvagedData) -> bool:
