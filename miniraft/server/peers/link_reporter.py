@@ -6,8 +6,9 @@ import math
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.absence import Evidence
 from miniraft.http.http2.connection import CONNECTION_LOST
-from miniraft.server.peers.diagnosis import Evidence, evidence_in, explain_failure
+from miniraft.server.peers.diagnosis import evidence_in, explain_failure
 from miniraft.server.peers.handshake import TRANSIENT, PeerRefusal, RefusalKind, describe_member
 from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
