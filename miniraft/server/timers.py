@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.server.peers.dialing import PEER_HTTP2
+
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
@@ -13,6 +15,8 @@ if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
     from miniraft.storage.watch.hub import WatchHub
 
+_LONG_STALL_SECONDS = PEER_HTTP2.ping_timeout_ms / 1000  # the peers may then give up their connections
+_CATCH_UP_SECONDS = 1.0  # for reading what has arrived during such a stall
 _PAUSE_PER_OTHER_WORK = 30  # high, so that a few requests are enough for a whole pause
 _STEPS_PER_CHANGE = 6  # a revision is hashed, found in the index and dropped; twice that, to gain ground
 _MAX_EXTRA_REVISIONS = 120_000
@@ -43,6 +47,7 @@ class Ticker:
         self._stall_threshold_seconds = stall_threshold_ms / 1000
         self.missed = 0  # ticks skipped before the last one
         self._computed_seconds = time.thread_time()
+        self._caught_up_at = 0.0
         self._due = loop.time() + self._interval_seconds
         self._timer = loop.call_at(self._due, self._tick)
 
@@ -50,7 +55,20 @@ class Ticker:
         """Stops the ticks."""
         self._timer.cancel()
 
+    @property
+    def has_just_resumed(self) -> bool:
+        """Whether the event loop may still be reading what arrived during a long stall, such as a pause.
+
+        That input can come before the overdue tick.
+        """
+        return self._is_long_overdue() or self._loop.time() < self._caught_up_at
+
+    def _is_long_overdue(self) -> bool:
+        return self._loop.time() - self._due >= _LONG_STALL_SECONDS
+
     def _tick(self) -> None:
+        if self._is_long_overdue():
+            self._caught_up_at = self._loop.time() + _CATCH_UP_SECONDS
         late_seconds = self._loop.time() - self._due
         self.missed = int(late_seconds / self._interval_seconds) if late_seconds > 0 else 0
         self._due += (1 + self.missed) * self._interval_seconds

@@ -56,6 +56,7 @@ def start_in_any_role(request, start_member, monkeypatch):
 
 def test_the_events_of_the_transport_reach_the_member_at_once(start_in_any_role, monkeypatch):
     node = start_in_any_role()
+    monkeypatch.setattr(Ticker, "has_just_resumed", False)
     for event, arguments in (
         ("connected", [PEER]),
         ("unreachable", [PEER]),
@@ -69,6 +70,14 @@ def test_the_events_of_the_transport_reach_the_member_at_once(start_in_any_role,
             getattr(node, f"on_{event}")(*arguments)
         report.assert_called_once_with(*arguments)
         assert wake.called, event
+
+
+def test_a_connection_that_closed_during_a_pause_is_no_sign_of_a_dead_peer(start_member, monkeypatch):
+    node = start_member().node
+    monkeypatch.setattr(Ticker, "has_just_resumed", True)
+    monkeypatch.setattr(node.member, "report_disconnected", report := Mock())
+    node.on_disconnected(PEER)
+    assert not report.called
 
 
 def test_a_part_of_a_large_message_is_reported_before_the_tick(start_in_any_role, on_loop):

@@ -69,6 +69,18 @@ def test_a_stall_causes_one_tick_and_one_report():
     assert ticker.missed == 0
 
 
+@pytest.mark.parametrize(("stall_seconds", "is_long"), [(2, False), (5, True)])
+def test_a_long_stall_counts_from_before_its_tick_until_a_second_after_it(stall_seconds, is_long):
+    loop, ticker, _, _ = ticking()
+    resumed_at = loop.now = 100.0 + stall_seconds
+    assert ticker.has_just_resumed is is_long
+    for seconds in (0, 0.9):
+        loop.run_until(resumed_at + seconds)
+        assert ticker.has_just_resumed is is_long
+    loop.run_until(resumed_at + 1.1)
+    assert not ticker.has_just_resumed
+
+
 def test_a_short_delay_is_not_reported():
     loop, _, ticks, stalls = ticking()
     loop.run_until(100.45)
