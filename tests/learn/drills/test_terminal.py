@@ -54,6 +54,19 @@ SESSION = (
     ("sudo echo /root/etcd.yaml; ssh cp2 sudo echo /rooted", "/root/etcd.yaml\n/rooted"),
     ("cd /etc/kubernetes/drill-test; pwd", "ROOT/cp1/etc/kubernetes/drill-test"),
     ("ssh cp2 > /dev/null; sudo echo /var/log", "ROOT/cp2/var/log"),
+    ("exit; sudo echo /var/log", "Paths and commands now mean cp1.\nROOT/cp1/var/log"),
+)
+# What is typed, and then the node, the prompt, and whether Ctrl-D would end the shell
+LOGINS = (
+    ("ssh cp2", "cp2 (cp2) $ stays"),
+    ("ssh cp1 exit; (exit 3) || [ $? = 3 ]", "cp2 (cp2) $ stays"),
+    ("ssh cp1", "cp1 (cp1) $ stays"),
+    ("logout", "cp2 (cp2) $ stays"),
+    ("sudo -i", "cp2 (cp2) $ stays"),
+    ("exit", "cp2 (cp2) $ stays"),
+    ("exit", "cp1 $ ends"),
+    ("ssh cp2", "cp2 (cp2) $ stays"),
+    ('unset MINIRAFT_DRILL_NODE; . "$FUNCTIONS"', "cp1 $ ends"),
 )
 
 
@@ -83,3 +96,23 @@ def test_the_paths_of_a_node_lead_into_its_directory(tmp_path, shell):
     assert done.stdout.replace(str(site.directory), "ROOT").splitlines() == [
         line for _, printed in SESSION for line in printed.splitlines()
     ]
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.programs)])
+def test_exit_returns_from_a_node_before_it_ends_the_shell(tmp_path, shell):
+    if shell == "zsh":
+        require_program("zsh")
+    site = Site(tmp_path.resolve(), "quota", 2379, 2)
+    site.private.mkdir(parents=True)
+    install(site)
+    for node in site.nodes:
+        (node.root / "etc").mkdir(parents=True, exist_ok=True)
+    show = 'eof=ends; if [[ -o ignoreeof ]]; then eof=stays; fi; echo "${MINIRAFT_DRILL_NODE-cp1} $PS1$eof"'
+    steps = (f"{{ {typed}; }} > /dev/null; {show}" for typed, _ in LOGINS)
+    script = "\n".join(("PS1='$ '", '. "$FUNCTIONS"', *steps, "exit 7", "echo still here"))
+    environment = {"PATH": os.environ["PATH"], "MINIRAFT_DRILL": str(site.directory)}
+    environment["FUNCTIONS"] = str(site.stand_ins / FUNCTIONS_FILE)
+    done = subprocess.run([shell, "-eu"], input=script, env=environment, capture_output=True, text=True)
+    assert done.stdout.splitlines() == [shown for _, shown in LOGINS]
+    assert (done.returncode, done.stderr) == (7, "")

@@ -177,7 +177,7 @@ def env(site: Site) -> None:
 
     `sudo` runs the command as you.
 
-    `ssh cp2` switches paths and emulated commands to cp2. It is the same shell, so there is no `exit`. On a
+    `ssh cp2` switches paths and emulated commands to cp2, which the prompt shows until `exit`. On a
     node that has a manifest to begin from, /root maps to the node's directory too. No other host is reached,
     and cp replaces scp.
 

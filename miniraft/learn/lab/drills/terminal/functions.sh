@@ -169,6 +169,7 @@ function sudo {
     done
     case ${*-} in
         "" | su | "su -" | "su root" | "su - root" | bash | zsh | sh)
+            _drill_log_in "${MINIRAFT_DRILL_NODE:-cp1}" # on a real node, an `exit` follows
             echo "A drill needs no root: go on in this shell. For the real sudo, open another terminal."
             ;;
         apt* | dnf* | yum* | brew* | snap*)
@@ -194,7 +195,50 @@ function ssh {
         shift
         (export MINIRAFT_DRILL_NODE="$node" && eval "$*")
     else
-        export MINIRAFT_DRILL_NODE="$node"
-        echo "Paths and commands now mean $node. This is still the same shell, so leave out the exit."
+        _drill_log_in "$node"
+        echo "Paths and commands now mean $node, until you type exit."
     fi
 }
+
+# `ssh NODE` and `sudo -i` start no shell, so the `exit` after them must not end this one: under Compose, that
+# would delete the drill. _drill_trail has the nodes to return to. After `ssh cp2; ssh cp3`, it is " cp1 cp2".
+function _drill_log_in {
+    if [ -z "${_drill_trail-}" ]; then
+        _drill_subshell="${BASH_SUBSHELL-}${ZSH_SUBSHELL-}"
+        function exit { _drill_log_out $? "$@"; }
+        function logout { _drill_log_out $? "$@"; }
+        # Ctrl-D cannot call a function. With this option, the shell asks for `exit` instead.
+        if [[ ! -o ignoreeof ]]; then
+            set -o ignoreeof
+            _drill_guards_eof=yes
+        fi
+    fi
+    _drill_trail="${_drill_trail-} ${MINIRAFT_DRILL_NODE:-cp1}"
+    export MINIRAFT_DRILL_NODE="$1"
+    _drill_mark_prompt "($1) "
+}
+
+# $1 is the status of the last command, and $2 the argument of `exit`.
+function _drill_log_out {
+    if [ "${BASH_SUBSHELL-}${ZSH_SUBSHELL-}" != "$_drill_subshell" ]; then builtin exit "${2-$1}"; fi
+    export MINIRAFT_DRILL_NODE="${_drill_trail##* }"
+    _drill_trail="${_drill_trail% *}"
+    if [ -n "$_drill_trail" ]; then _drill_mark_prompt "($MINIRAFT_DRILL_NODE) "; else _drill_end_logins; fi
+    echo "Paths and commands now mean $MINIRAFT_DRILL_NODE."
+}
+
+function _drill_end_logins {
+    _drill_mark_prompt ""
+    if [ -n "${_drill_guards_eof-}" ]; then set +o ignoreeof; fi
+    unset -f exit logout
+    unset _drill_trail _drill_guards_eof
+}
+
+# Puts $1 before the prompt, in place of the previous mark.
+function _drill_mark_prompt {
+    if [ -n "${PS1-}" ]; then PS1="$1${PS1/"${_drill_mark-}"/}"; fi
+    _drill_mark="$1"
+}
+
+# Each `miniraft drill env` begins on cp1.
+if [ -n "${_drill_trail-}" ]; then _drill_end_logins; fi
