@@ -78,13 +78,16 @@ async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None
     async with contextlib.AsyncExitStack() as stack:
         warning = ""
         link_file = _link_file(source.container)
-        if page and not link_file and not make_private(sys.stdout):
-            link_file = _file_at(_private_directory(stack) / "link", source.container)
+        if page and not make_private(sys.stdout):
+            if link_file:  # as under Compose, whose log is where people look for a lost link
+                sys.stderr.write(f"miniraft view: for the link to the web UI, run: {link_file.command}\n")
+            else:
+                link_file = _file_at(_private_directory(stack) / "link", source.container)
         if page:
             from miniraft.view.web.server import serving
 
             await stack.enter_async_context(serving(source, _listen(page), link_file, has_keys=page.has_keys))
-            warning = _warning(page, is_compose=source.offer.kind == "compose")
+            warning = _warning(page, link_file, is_compose=source.offer.kind == "compose")
         elif link_file:  # another view serves the web UI, as under Compose
             source.page_url, source.link_path = link_file.read(), link_file.path
         if warning:
@@ -139,8 +142,10 @@ def _listen(page: Page) -> socket.socket:
         ) from None
 
 
-def _warning(page: Page, *, is_compose: bool) -> str:
-    if ipaddress.ip_address(page.host).is_loopback:
+def _warning(page: Page, link_file: LinkFile | None, *, is_compose: bool) -> str:
+    # A container must listen on all its addresses. The link's address says where its port is published.
+    is_published_locally = is_compose and link_file is not None and link_file.address.startswith("127.0.0.1:")
+    if is_published_locally or ipaddress.ip_address(page.host).is_loopback:
         return ""
     advice = "publish the port on 127.0.0.1 only" if is_compose else "prefer 127.0.0.1 and an SSH tunnel"
     danger = f"the web UI has no TLS, so whoever can read the traffic of port {page.port} learns its secret"

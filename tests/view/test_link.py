@@ -82,6 +82,27 @@ def test_a_view_keeps_its_link_in_the_file_that_a_second_view_shows(tmp_path, mo
         assert link_of(second) == link
 
 
+@pytest.mark.real_time
+@pytest.mark.parametrize(("address", "is_warned"), [("127.0.0.1:2378", False), ("10.0.0.1:2378", True)])
+def test_the_log_of_a_container_says_how_to_get_the_link(tmp_path, address, is_warned):
+    file, log = tmp_path / "link", tmp_path / "log"
+    words = ("view", "--compose", "--listen=0.0.0.0:0", f"--endpoints=127.0.0.1:{free_port()}")
+    environment = ENVIRONMENT | {"MINIRAFT_LINK_FILE": str(file), "MINIRAFT_LINK_ADDRESS": address}
+    command = [sys.executable, "-m", "miniraft", *words]
+    with (
+        log.open("w") as errors,
+        subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=errors, text=True) as view,
+    ):
+        try:
+            assert view.stdout.readline().startswith("web url=")
+        finally:
+            view.terminate()
+    said = log.read_text()
+    assert f"run: docker compose exec view cat {file}\n" in said
+    assert secret_of(file.read_text().strip()) not in said
+    assert ("warning: the web UI has no TLS" in said) is is_warned
+
+
 def test_a_secret_is_new_unless_the_file_has_one(tmp_path):
     assert issue_link("127.0.0.1:1", None) != issue_link("127.0.0.1:1", None)
     file = LinkFile(tmp_path / "link", "")

@@ -10,7 +10,7 @@ from miniraft.view.model.events import EventLog, moment
 from miniraft.view.model.state import Answer, ClusterView, MemberView, ViewEvent, quorum_words
 from miniraft.view.terminal.plain import agrees, status_line
 from miniraft.view.terminal.prompt import MAX_TYPED, KeyParser
-from miniraft.view.terminal.render import render, status_text
+from miniraft.view.terminal.render import frame, render, status_text
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
@@ -96,8 +96,12 @@ def test_the_page_url_is_shown():
     assert render(named, 80, 24, colour=False)[1] == f"web UI: {LINK}"
 
 
-def test_a_narrow_terminal_shows_the_whole_secret():
-    assert "".join(render(VIEW._replace(page_url=LINK), 40, 24, colour=False)[1:3]) == LINK
+@pytest.mark.parametrize("width", [20, 40, len(LINK) // 2, len(LINK), len(f"web UI: {LINK}")])
+def test_a_narrow_terminal_wraps_the_link_itself(width):
+    lines = render(VIEW._replace(page_url=LINK), width, 60, colour=False)
+    assert f"\r\n{LINK} \x1b[K\r\n" in frame(lines)
+    assert len(lines) == 60
+    assert max(map(len, lines)) <= width
 
 
 def test_the_help_is_visible_even_on_a_small_terminal():

@@ -46,6 +46,19 @@ _CYAN = "\x1b[36m"
 _KIND_COLOURS = {"election": _CYAN, "action": _YELLOW, "problem": _RED, "partition": _YELLOW}
 
 
+class _Continued(str):
+    """A row that is full, and that the terminal itself wraps. It then copies and opens the rows as one."""
+
+    __slots__ = ()
+
+
+def frame(lines: Sequence[str]) -> str:
+    """Returns the text that replaces a terminal's screen with the lines from `render`."""
+    *rows, last = lines or [""]
+    ended = (row if isinstance(row, _Continued) else f"{row}\x1b[K\r\n" for row in rows)
+    return f"\x1b[H{''.join(ended)}{last}\x1b[K\x1b[J"
+
+
 def render(
     view: ClusterView,
     width: int,
@@ -108,7 +121,11 @@ def _link_lines(link: str, width: int) -> list[str]:
     if not link:
         return []
     line = f"web UI: {link}"
-    return [line] if len(line) <= width else textwrap.wrap(link, max(width, 1))
+    if len(line) < width:
+        return [line]
+    # The space is for a link that fills its last row: erasing the rest of a full row erases its last column.
+    *full, last = textwrap.wrap(f"{link} ", max(width, 1), drop_whitespace=False, break_on_hyphens=False)
+    return [*map(_Continued, full), last]
 
 
 def _headline(view: ClusterView) -> str:

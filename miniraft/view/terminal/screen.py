@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.local.state import ClusterError
 from miniraft.view.terminal.prompt import Command, KeyParser
-from miniraft.view.terminal.render import VIEWER_HELP, render
+from miniraft.view.terminal.render import VIEWER_HELP, frame, render
 from miniraft.view.web.session import carry_out
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class Screen:
             return
         self._drawn = size, lines
         with contextlib.suppress(OSError, ValueError):
-            sys.stdout.write("\x1b[H" + "\x1b[K\r\n".join(lines) + "\x1b[K\x1b[J")
+            sys.stdout.write(frame(lines))
             sys.stdout.flush()
 
     def _read(self, handle: int) -> None:
