@@ -15,7 +15,7 @@ from miniraft.common.advice import Advice, OperatorTask, Setting, Words
 from miniraft.common.urls import Reach, reach_of
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.embed.trouble import words_for
-from miniraft.errors import NoSpace
+from miniraft.errors import NoSpace, UnhealthyCluster
 from miniraft.member.identity import stop_messages
 from miniraft.member.identity.introduction import Introduction, Record
 from miniraft.member.start.bootstrap import BootstrapError
@@ -111,6 +111,12 @@ def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp
 def test_a_printed_command_does_not_give_a_flag_beside_its_variable(variables, command):
     words = gather({}, SimpleNamespace(environment=variables)).words()
     assert command in [words.render(note).strip() for note in server_error(NoSpace()).notes]
+
+
+def test_a_refused_addition_says_to_remove_a_lost_member_first():
+    advice = " ".join(server_error(UnhealthyCluster()).notes)
+    assert "remove it before you add its replacement" in advice
+    assert "restore" not in advice.lower(), "that means `snapshot restore`"
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,18 @@ _HELP = f"The cluster's directory.  [default: ${layouts.DIRECTORY_VARIABLE}, or 
 _data_dir = click.option("--data-dir", help=_HELP)
 
 
-@click.group(invoke_without_command=True, context_settings=_CONTEXT)
+class _Group(click.Group):
+    """Names `resume` for Docker's and the live view's word for it, where click would suggest `pause`."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] in ("unpause", "continue"):
+            ctx.fail(f"No such command '{args[0]}'. Did you mean 'resume'?")
+        return super().resolve_command(ctx, args)
+
+
+@click.group(cls=_Group, invoke_without_command=True, context_settings=_CONTEXT)
 @click.option(
     "--nodes", type=int, help="Number of members, 1 to 7.  [default: 3, or that of the existing cluster]"
 )

@@ -193,6 +193,13 @@ def test_another_users_cluster_is_reported_as_such(directory, monkeypatch):
         ask(directory, "status")
 
 
+@pytest.mark.parametrize("word", ["unpause", "continue"])
+def test_other_words_for_resume_lead_to_it(word):
+    result = CliRunner().invoke(command, [word, "n1"])
+    assert result.exit_code == 2
+    assert "Did you mean 'resume'?" in result.output
+
+
 @pytest.mark.real_time
 @async_test
 async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(directory):
