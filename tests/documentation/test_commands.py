@@ -223,6 +223,9 @@ def check_flags(command):
     program, *words = shlex.split(without_variable, comments=True)
     if program == "kubectl" and "--" in words:
         program, *words = words[words.index("--") + 1 :]
+    if (program, *words[:1]) == ("sh", "-c"):
+        check_flags(words[1])
+        return
     if program in OTHERS_PROGRAMS or program.endswith("/pip"):
         return
     named = [word for word in words if not word.startswith("-")]
