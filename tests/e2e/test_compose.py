@@ -76,6 +76,7 @@ class Writer(threading.Thread):
 
 _STATUS = "docker compose exec view etcdctl-py endpoint status 2>/dev/null"
 _FIND_LEADER = f"$ LEADER=$({_STATUS} | grep true | grep -o 'n[1-3]')\n"
+_AWAIT_ALL = f"$ until {_STATUS} >/dev/null; do sleep 0.2; done\n"
 _AWAIT_NO_LEADER = f"$ until {_STATUS} | grep -q 'no leader'; do sleep 0.2; done\n"
 # Docker calls an unpaused container unhealthy until its next check, and `up --wait` then fails.
 _AWAIT_HEALTH = "$ while docker compose ps | grep -q unhealthy; do sleep 0.2; done\n"
@@ -83,21 +84,19 @@ _AWAIT_HEALTH = "$ while docker compose ps | grep -q unhealthy; do sleep 0.2; do
 _AS_READ = (
     (r"^(\$ docker compose (?:kill(?= n1$)|pause)) n\d$", rf'{_FIND_LEADER}\1 "$LEADER"'),
     (r"unpause n\d$", 'unpause "$LEADER"'),
-    (r"kill n2$", 'kill "$([ "$LEADER" = n2 ] && echo n1 || echo n2)"'),
     (r"^(\$ (?:for .*)?docker compose (?!exec).*)", r"\1\n…"),  # Compose's progress
     (r":23791/", ":$PORT_N1/"),
     (r"^(?=.*\nError: )", _AWAIT_NO_LEADER),  # a surviving leader needs some seconds to step down
     (r"^(?=.*docker-compose.five.yml)", _AWAIT_HEALTH),
-    (r"[0-9a-f]{16}", "…"),  # member ids
-    (r"kB, (true|false)", "kB, …e"),  # on a busy machine, any member may lead
+    (r"^(?=.*-w table$)", _AWAIT_ALL),  # the old leader is still starting
+    (r"… \| +(true|false)", "… | …e"),  # any member may lead
     (r"…+", "…"),
 )
 
 
 def _quick_start(readme):
     """Returns the README's blocks for Docker, changed so that they hold whichever members are elected."""
-    titles = ("with Docker", "the second terminal")
-    start, *steps = (block for block in blocks(readme) if block.title in titles)
+    start, *steps = (block for block in blocks(readme) if block.title == "with Docker")
     for pattern, replacement in _AS_READ:
         rule = re.compile(pattern, re.MULTILINE)
         assert any(rule.search(step.text) for step in steps), pattern
@@ -138,21 +137,23 @@ def _follow_the_readme(clone, environment):
 
     try:
         typist.run_block(start)
-        # So many rows that a split vote does not push the quoted lines off the screen
+        # The optional second terminal, with so many rows that a split vote pushes no line off the screen
         view = OccupiedTerminal(typist.shell.name, command, environment, clone, b"q", rows=100)
         typist.occupied.append(view)
         view.wait_until(["alive 3/3"])
         link = re.search(r"web UI: (http://[\d.:]+/\?secret=[0-9a-f]{32})", view.shown)[1]
         assert _status_of(link) == 200
         assert _status_of(link.partition("?")[0]) == 403
-        earlier = []
-        _wait_for_events(view, "is the only voter so far", earlier)
+        _wait_for_events(view, "is the only voter so far", [])
         for step in steps:
-            if step.kind == "text":
-                _wait_for_events(view, step.text, earlier)
-            else:
-                earlier = _events_in(view)
-                typist.run_block(step)
+            earlier = _events_in(view)
+            typist.run_block(step)
+            if "/web-ui/link" in step.text:
+                assert typist.printed.strip() == link
+            if 'kill "$LEADER"' in step.text:
+                _wait_for_events(view, by_title["the second terminal"].text, earlier)
+            if ' pause "$LEADER"' in step.text:
+                _wait_for_events(view, "no message from a leader for \nelected leader", earlier)
             if "docker-compose.five.yml" in step.text:
                 for name in ("n4", "n5"):
                     _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
