@@ -20,13 +20,16 @@ import * as story from "./story.js";
 import { doneEarly } from "./early.js";
 import { ballotsOf, whyWords } from "./election.js";
 import { linesOf } from "./instructions.js";
+import { latestKeys } from "./latest-keys.js";
 import { majorities } from "./majorities.js";
-import { preparation } from "./preparation.js";
+import { canBeStarted, offerWords, preparation } from "./preparation.js";
+import { layOut, letterSizes } from "./ring.js";
 import { scenarios } from "./scenarios.js";
 import { SCREENS } from "./screens.js";
 import { lastingChange, situationOf, wayBack } from "./situation.js";
+import { wholeStepsHeight } from "./step-list.js";
 import { hasEffect } from "./typed.js";
-import { isCurrent } from "./way.js";
+import { isCurrent, jumpWords } from "./way.js";
 const given = JSON.parse(process.argv[2]);
 const history = new History(given.names, 0);
 history.add(given.records);
@@ -123,8 +126,8 @@ def test_nothing_is_told_before_the_winner_has_reported(evaluate):
     assert evaluate("[now.leader.name, story.successionOf(known)]", [*healthy(), *statuses]) == ["n2", None]
 
 
-def test_the_first_election_says_why_it_has_no_timers(evaluate):
-    assert evaluate("whyWords(now, 200, 6000)", healthy()).endswith("its first election needs no timers.")
+def test_a_first_election_without_timers_is_called_a_shortcut(evaluate):
+    assert evaluate("whyWords(now, 200, 6000)", healthy()).endswith("etcd waits for a random timer.")
 
 
 @pytest.mark.parametrize(
@@ -204,10 +207,11 @@ def test_a_step_that_kills_members_says_that_they_must_run_at_its_beginning(eval
 
 def test_the_strip_names_each_member_only_for_the_command_that_fits(evaluate):
     records = [*healthy(), gone("n1", "closed"), gone("n2", "silent"), gone("n3", "")]
-    assert evaluate("absence.bringBackWords(now.members, cluster.commands)", records).splitlines()[:2] == [
-        "If stopped: docker compose start n1 n3",
-        "If paused: docker compose unpause n2 n3",
+    assert evaluate("absence.adviceOf(now, cluster.commands, true)", records)[:2] == [
+        ["If stopped: ", "docker compose start n1 n3"],
+        ["If paused: ", "docker compose unpause n2 n3"],
     ]
+    assert evaluate("absence.adviceOf(now, cluster.commands, false)", records) == []
 
 
 @pytest.mark.parametrize(
@@ -359,3 +363,68 @@ def test_an_uncommitted_put_belongs_to_a_step_only_after_its_other_commands(eval
     known = "{ ...known, others: ['n2', 'n3'] }"
     effect = f"hasEffect({step}.run({known}).at(-1), {step}, {known}, {{ commit: 1 }})"
     assert evaluate(effect, [*healthy(), log, *(gone(name, "silent") for name in paused)]) == is_typed
+
+
+def logs_of(keys, uncommitted=0):
+    """The records of n1's log, to which one entry is added each 100 ms. An empty key is the cluster's own."""
+    entries = [
+        {"index": index, "term": 2, "operation": "put" if key else "new leader", "key": key}
+        for index, key in enumerate(keys, 1)
+    ]
+    return [
+        {"kind": "log", "member": "n1", "time": 100 * last, "entries": entries[:last]}
+        | {"commit": min(last, len(keys) - uncommitted)}
+        for last in range(len(keys) + 1)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("records", "interest", "key"),
+    [
+        pytest.param(logs_of(["greeting", "name"]), {}, "name", id="the latest"),
+        pytest.param(logs_of(["greeting", "name"])[-1:], {}, "name", id="from before the viewer started"),
+        pytest.param(logs_of(["greeting", "name"], 1), {}, "greeting", id="not committed"),
+        pytest.param(logs_of(["greeting", "name"]), {"mayReadAll": False}, "greeting", id="with --no-keys"),
+        pytest.param(logs_of(["a", "b"]), {"lessonActions": [{"key": "a"}]}, "a", id="a lesson's"),
+        pytest.param(logs_of(["a", "b"]), {"lessonActions": [{"key": "c"}]}, "b", id="not yet a lesson's"),
+        pytest.param(logs_of(["greeting", *"abcdef"]), {}, "greeting", id="a busy cluster"),
+    ],
+)
+def test_the_members_show_the_latest_key_of_any_client(evaluate, records, interest, key):
+    interest = {"mayReadAll": True, "named": ["greeting"], "lessonActions": []} | interest
+    assert evaluate(f"latestKeys(history, now, 1000, 1, {json.dumps(interest)})", [*healthy(), *records]) == [
+        key
+    ]
+
+
+@pytest.mark.parametrize(
+    ("keys", "named"),
+    [(["", "a", "b"], None), (["a", "", "b"], "entry 2"), (["", "", "b"], "entries 1 to 2")],
+)
+def test_a_write_says_why_its_number_has_jumped(evaluate, keys, named):
+    words = evaluate("jumpWords({ index: 3, term: 2 }, now)", [*healthy(), *logs_of(keys)])
+    assert f"the cluster wrote {named} itself" in words if named else words == ""
+
+
+def test_under_compose_only_a_member_that_is_down_can_be_started_and_none_added(evaluate):
+    records = [*healthy(), gone("n3", "closed")]
+    startable = "now.members.filter((member) => canBeStarted(member, {})).map((member) => member.name)"
+    assert evaluate(startable.format("cluster"), records) == ["n3"]
+    assert evaluate(startable.format("{ can: ['restart'] }"), records) == names(3)
+    assert evaluate("offerWords(cluster)") == "start, cut"
+
+
+@pytest.mark.parametrize("height", [340, 420])
+def test_five_members_fill_the_picture_of_a_laptop(evaluate, height):
+    places = evaluate(f"[...layOut(given.names, [], 790, {height}, 19).values()]", size=5)
+    size, across = places[0]["size"], [place["x"] for place in places]
+    assert max(across) - min(across) + 2 * size > 0.7 * 790
+    assert min(evaluate(f"letterSizes({size})").values()) >= 12
+
+
+@pytest.mark.parametrize(
+    ("heights", "most", "height"),
+    [([500, 400, 350, 150], 0, 350), ([500, 420, 150], 570, 420), ([500, 420, 150], 0, None)],
+)
+def test_the_list_of_steps_begins_with_a_whole_step(evaluate, heights, most, height):
+    assert evaluate(f"wholeStepsHeight({heights}, 380, {most})") == height

@@ -54,8 +54,8 @@ export function haveRestartedUnseen({ now, history, begun }) {
   return history.begin > begun && now.members.length > 0 && now.members.every(hasRestarted);
 }
 
-/** @type {(commands: Cluster["commands"]) => string} */
-export const doctorWords = ({ doctor = "miniraft doctor" }) => `For the cause and the fix: ${doctor}`;
+/** @type {(commands: Cluster["commands"], before?: string) => [string, string]} */
+const askDoctor = ({ doctor = "miniraft doctor" }, before = "") => [`${before}For the cause and the fix: `, doctor];
 
 /** @type {(command: string, names: string[]) => string} */
 const lineFor = (command, names) => command.replace("{name}", () => names.map(quote).join(" ")).trimEnd();
@@ -63,23 +63,36 @@ const lineFor = (command, names) => command.replace("{name}", () => names.map(qu
 /**
  * Says how to bring back members that the viewer does not reach. Without any, it is for all of them. A member that
  * waits, as on an empty data directory, does not answer either.
- * @type {(members: Member[], commands: Cluster["commands"]) => string}
+ * @type {(members: Member[], commands: Cluster["commands"]) => string[][]}
  */
-export function bringBackWords(members, commands) {
+export function bringBackAdvice(members, commands) {
   const { restart, resume, doctor } = commands;
   /** @type {(except: string) => string[]} */
   const namesUnless = (except) => members.filter((member) => fateOf(member) !== except).map(({ name }) => name);
   // Only Compose has a command for doctor, and only its commands take several names.
   if (!doctor) {
     const names = list(members.map(({ name }) => name));
-    return `${names && `${names} may be stopped, paused, disconnected or waiting.\n`}${doctorWords(commands)}`;
+    return [askDoctor(commands, names && `${names} may be stopped, paused, disconnected or waiting. `)];
   }
   const [stopped, paused] = [namesUnless("paused"), namesUnless("ended")];
   return [
-    ...(stopped.length || !members.length ? [`If stopped: ${lineFor(restart, stopped)}`] : []),
-    ...(paused.length ? [`If paused: ${lineFor(resume, paused)}`] : []),
-    `If removed, disconnected or waiting: ${doctor}`,
-  ].join("\n");
+    ...(stopped.length || !members.length ? [["If stopped: ", lineFor(restart, stopped)]] : []),
+    ...(paused.length ? [["If paused: ", lineFor(resume, paused)]] : []),
+    ["If removed, disconnected or waiting: ", doctor],
+  ];
+}
+
+/**
+ * Returns what to type while the cluster takes no puts, each as words and a line. `mayBringBack` is false while a lesson
+ * runs, which may need members to stay down.
+ * @type {(moment: Moment, commands: Cluster["commands"], mayBringBack: boolean) => string[][]}
+ */
+export function adviceOf({ leader, members, canLose, refusing, alarms }, commands, mayBringBack) {
+  if (refusing.length) return [];
+  if (leader) return alarms.length ? [askDoctor(commands)] : [];
+  if (!members.length) return bringBackAdvice([], commands);
+  const silent = members.filter(({ state }) => state === "unreachable");
+  return canLose < 0 && silent.length && mayBringBack ? bringBackAdvice(silent, commands) : [];
 }
 
 /**

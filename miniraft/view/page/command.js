@@ -34,3 +34,16 @@ export function copyableCommand(line) {
   const button = html("button", { type: "button", class: "copier", "aria-label": "copy the command", onclick: copy });
   return html("div", { class: "copyable" }, code, line !== "Ctrl-C" && button);
 }
+
+/**
+ * Shows commands below each other, each after the words that say when to type it. Changes the place only if its text
+ * differs, to preserve a selection.
+ * @type {(place: Element, advice: string[][]) => void}
+ */
+export function drawAdvice(place, advice) {
+  if (place.textContent === visible(advice.flat().join(""))) return;
+  const rows = advice.map(([words, line]) =>
+    html("div", { class: "advised" }, html("span", {}, words), copyableCommand(line)),
+  );
+  place.replaceChildren(...rows);
+}

@@ -5,7 +5,7 @@ import { post } from "./connection.js";
 import { shortValue } from "./values.js";
 
 /** @import { History } from "./history.js" */
-/** @import { Entry, Member, Moment } from "./types.js" */
+/** @import { Member, Moment } from "./types.js" */
 
 /**
  * @typedef {object} Copy of one key
@@ -17,25 +17,7 @@ import { shortValue } from "./values.js";
 /** @typedef {{name: string, answers: boolean, rows: Row[]}} Card */
 
 const PAUSE_MS = { read: 100, failed: 1000 }; // before a member is asked again
-const LONGEST_KEY = 100; // characters; a record may have only the beginning of a longer one
-const LOOKED_AT = 200; // of the latest writes
-
-/**
- * Returns the last keys that were put through the page, or by any client if `isWanted`. So the page reads no value
- * that its user has not asked for. A put that has failed does not displace a key that the members have.
- * @type {(history: History, now: Moment, count: number, isWanted: (key: string) => boolean) => string[]}
- */
-export function latestKeys({ requests, others }, { members }, count, isWanted) {
-  /** @type {{time: number, entry: Entry}[]} */
-  const written = others.get("written")?.slice(-LOOKED_AT) ?? [];
-  // The logs also have puts from before the viewer started. Compose restarts it to resize the cluster.
-  const logged = members.flatMap(({ log }) => log?.entries ?? []).map((entry) => ({ time: 0, entry }));
-  const ofAny = [...written, ...logged].map(({ time, entry }) => ({ ...entry, time, ok: true }));
-  const puts = [...requests.slice(-LOOKED_AT), ...ofAny.filter(({ key }) => isWanted(key) && !key.includes("\\"))]
-    .filter(({ operation, key }) => operation === "put" && key.length <= LONGEST_KEY)
-    .sort((one, other) => Number(other.ok) - Number(one.ok) || other.time - one.time);
-  return [...new Set(puts.map(({ key }) => key))].slice(0, count).sort();
-}
+const KEPT = 50; // keys of each member
 
 export class Copies {
   /** @type {Map<string, Map<string, Copy>>} by member and key; of a member that has failed, the last that were read */
@@ -78,7 +60,8 @@ export class Copies {
   async #ask(member, keys, state) {
     this.#busy.add(member);
     this.#asked.set(member, state);
-    const copies = new Map(this.#read.get(member));
+    const known = [...(this.#read.get(member) ?? [])];
+    const copies = new Map(known.filter(([key], at) => at >= known.length - KEPT || keys.includes(key)));
     const values = this.#history?.values;
     let isRead = true;
     for (const key of keys) {

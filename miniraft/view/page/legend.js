@@ -21,21 +21,19 @@ const SELECTORS = {
   refusal: ".vote.refused, .flight.refused",
   tally: ".tally",
 };
-// A message is gone within a second. Its item stays so that it can be read, and does not blink: that of the heartbeats
-// for longer than the pause between two of them on an idle page.
-const KEPT_MS = { heartbeat: 15_000, other: 3000 };
+// A message is gone within a second. Its item stays just long enough to be read, and not to blink between two heartbeats.
+const KEPT_MS = 1500;
 
 /** @type {Map<string, number>} when each mark was last seen on a message */
 const flownAt = new Map();
 
-/** @type {(lesson: Lesson | null, hasLeader: boolean) => void} */
-export function drawLegend(lesson, hasLeader) {
+/** @type {(lesson: Lesson | null) => void} */
+export function drawLegend(lesson) {
   for (const item of document.querySelectorAll("li[data-mark]")) {
     const mark = item.getAttribute("data-mark") ?? "";
     const drawn = document.querySelector(`#stage :is(${SELECTORS[mark]})`);
     if (drawn?.matches(".flight")) flownAt.set(mark, performance.now());
-    const keptMs = mark === "heartbeat" && hasLeader ? KEPT_MS.heartbeat : KEPT_MS.other;
-    const hasFlown = performance.now() - (flownAt.get(mark) ?? -Infinity) < keptMs;
+    const hasFlown = performance.now() - (flownAt.get(mark) ?? -Infinity) < KEPT_MS;
     const isUsed = !lesson?.sizes && (drawn || (hasFlown && draws(lesson, mark)));
     item.toggleAttribute("hidden", !isUsed);
   }

@@ -25,7 +25,7 @@ const LEGEND = [
   [".uncommitted:not(.differs)", "cell uncommitted no-term", "", WORDS.uncommitted],
   [".differs", "cell uncommitted differs no-term", "", DIFFERS],
   [".snapshot:not(.bookkeeping)", "cell applied snapshot", "", "in a snapshot"],
-  [".bookkeeping", "cell applied bookkeeping", "", "the cluster's own bookkeeping"],
+  [".bookkeeping", "cell applied bookkeeping", "", "the cluster's own entries, such as a new leader's: the index counts them too, so it jumps"],
 ];
 
 export class Logs {

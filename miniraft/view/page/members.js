@@ -4,7 +4,7 @@ import { NOTE, commandLines, processWords } from "./shell.js";
 import { byId, html, setClass, setText, syncChildren } from "./dom.js";
 import { definitionOf } from "./glossary.js";
 import { setCommand } from "./command.js";
-import { lineOfSource, offers } from "./preparation.js";
+import { canBeStarted, lineOfSource, offerWords, offers } from "./preparation.js";
 import { roleWords, size, termClass } from "./words.js";
 
 const COMMANDS = [
@@ -25,9 +25,9 @@ const FACTS = [
 
 const alive = (member) => member.status === "running" || member.status === "paused";
 
-function possible(command, member, { members }) {
+function possible(command, member, { members }, cluster) {
   if (FINAL.includes(command)) return members.length > 1;
-  if (command === "restart") return member.status !== "unknown" || member.state === "not started";
+  if (command === "restart") return canBeStarted(member, cluster);
   if (command === "pause") return member.status === "running";
   // A source without processes cannot tell a paused member from a dead one.
   if (command === "resume") return member.status === "paused" || member.state === "unreachable";
@@ -44,6 +44,7 @@ export class Members {
     lines.replaceChildren(html("code"), html("code"));
     lines.parentElement.hidden = !this.commands.length;
     setText(byId("lines-note"), !this.commands.length ? "" : cluster.can.includes("kill") ? NOTE : "Type in a terminal:");
+    setText(byId("members-offer"), offerWords(cluster));
     byId("add").hidden = !offers(cluster, "add");
     byId("add").onclick = () => act("add", "");
     document.body.classList.toggle("can-act", this.commands.length > 0);
@@ -53,7 +54,7 @@ export class Members {
     Object.assign(this, { moment, live });
     this.#cards = new Map(moment.members.map(({ name }) => [name, this.#cards.get(name) ?? this.#card(name)]));
     syncChildren(this.place, [...this.#cards.values()].map((card) => card.root));
-    for (const member of moment.members) this.#cards.get(member.name).update(member, live, moment);
+    for (const member of moment.members) this.#cards.get(member.name).update(member, live, moment, this.cluster);
     byId("add").disabled = !live || moment.members.length >= MOST_MEMBERS;
     this.#drawLines();
   }
@@ -61,7 +62,7 @@ export class Members {
   // Opens a menu of all that can be done with a member, at a place in the window.
   openMenu(name, x, y) {
     const member = this.moment?.members.find((each) => each.name === name);
-    const commands = this.commands.filter(([command]) => member && possible(command, member, this.moment));
+    const commands = this.commands.filter(([command]) => member && possible(command, member, this.moment, this.cluster));
     if (!this.live || !commands.length) return;
     const menu = byId("menu");
     const role = member.status === "running" ? member.role : "";
@@ -118,7 +119,7 @@ class Card {
     );
   }
 
-  update(member, live, moment) {
+  update(member, live, moment, cluster) {
     const { status, report, answers } = member;
     setClass(this.root, `member ${termClass(member.term)} ${status === "running" ? member.role || "starting" : status}`);
     setText(this.badge, (member.role === "leader" && status === "running" ? "★ " : "") + roleWords(member));
@@ -128,7 +129,7 @@ class Card {
     FACTS.forEach(([, value], index) => setText(this.values[index], report ? String(value(report)) : "–"));
     setClass(this.facts, answers ? "" : "old");
     this.facts.title = answers ? "" : "last known status";
-    for (const button of this.buttons) button.disabled = !live || !possible(button.dataset.command, member, moment);
+    for (const button of this.buttons) button.disabled = !live || !possible(button.dataset.command, member, moment, cluster);
     if (this.more) this.more.disabled = !live;
   }
 }

@@ -109,7 +109,7 @@ export class Motion {
     }
     this.#parts = parts;
     syncChildren(this.layer, [...parts.values()]);
-    drawLegend(lesson, Boolean(moment.leader));
+    drawLegend(lesson);
 
     const written = history.latest("written", moment.time);
     const way = written && written.time >= since && draws(lesson, "way") ? wayOf(written.entry, moment, history) : null;

@@ -1,6 +1,6 @@
 // Draws the members as nodes, with the links between them, the sides of a partition and the votes of an election.
 
-import { RIM, SUM, along, between, distance, layOut, pairsOf, pathThrough, rifts } from "./ring.js";
+import { RIM, SUM, along, between, distance, layOut, letterSizes, pairsOf, pathThrough, rifts } from "./ring.js";
 import { ballotsOf, requestsOf, stands } from "./election.js";
 import { answerTag, cardRoom, copyCard } from "./cards.js";
 import { Labels, overlap } from "./labels.js";
@@ -174,8 +174,8 @@ function node(member, place, moment, lesson) {
     member.votes ? svg("circle", { class: "body", r: size })
       : svg("rect", { class: "body", x: -0.88 * size, y: -0.88 * size, width: 1.76 * size, height: 1.76 * size, rx: 0.5 * size }),
     text("name", name, -0.22, size * 0.44, 2.5),
-    text("role", words, 0.16, Math.max(11, size * 0.23), 2.8),
-    text("term", below, 0.48, Math.max(9.5, size * 0.2), 2.5),
+    text("role", words, 0.16, letterSizes(size).role, 2.8),
+    text("term", below, 0.48, letterSizes(size).term, 2.5),
     stands(member) && member.received && draws(lesson, "tally") ? tally(member, moment.quorum, size) : null,
   );
 }

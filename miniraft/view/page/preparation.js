@@ -5,7 +5,7 @@ import { namesOf, runs, settling, situationOf, wayBack } from "./situation.js";
 import { list, quote } from "./words.js";
 
 /** @import { WayBack } from "./situation.js" */
-/** @import { Action, Cluster, Moment, Scenario } from "./types.js" */
+/** @import { Action, Cluster, Member, Moment, Scenario } from "./types.js" */
 
 /** @typedef {Partial<Pick<Scenario, "needs" | "size">> & {down?: number}} Begins `down` members must not run */
 
@@ -18,6 +18,26 @@ export const COMPOSE_SIZES = {
 
 /** @type {(cluster: Cluster, command: string) => boolean} */
 export const offers = ({ can, commands }, command) => can.includes(command) || command in commands;
+
+/**
+ * Returns what the panel "Members and network" offers, for its heading.
+ * @type {(cluster: Cluster) => string}
+ */
+export function offerWords(cluster) {
+  const words = { stop: "stop", restart: "start", add: "add", partition: "cut" };
+  return Object.entries(words)
+    .flatMap(([command, word]) => (offers(cluster, command) ? [word] : []))
+    .join(", ");
+}
+
+/**
+ * Where the user types the command, as under Compose, it only starts a member, and does nothing to one that runs.
+ * @type {(member: Member, cluster: Cluster) => boolean}
+ */
+export function canBeStarted({ status, state }, { can }) {
+  if (status === "running") return can.includes("restart");
+  return status !== "unknown" || state === "not started";
+}
 
 /** @type {(cluster: Cluster) => boolean} */
 export const isResizable = ({ can, source }) => can.includes("add") || source === "compose";

@@ -7,6 +7,16 @@
 
 export const RIM = 13; // around a member, for its timer
 export const SUM = { width: 124, height: 24 };
+const FLAT = { width: 700, ratio: 1.6 }; // the least of a picture that counts as wide
+
+/**
+ * Returns the sizes of the letters in a member with this radius. They shrink less than the member does.
+ * @type {(size: number) => {role: number, term: number}}
+ */
+export const letterSizes = (size) => ({
+  role: Math.max(11, Math.min(13, size * 0.3), size * 0.23),
+  term: Math.max(9.5, Math.min(12, size * 0.28), size * 0.2),
+});
 
 /** @type {(one: Point, other: Point) => number} */
 export const distance = (one, other) => Math.hypot(one.x - other.x, one.y - other.y);
@@ -57,10 +67,10 @@ function ringOrder(names, sides) {
 export function layOut(names, sides, width, height, free = sides.length ? SUM.height : 0) {
   const order = ringOrder(names, sides);
   const count = order.length;
-  const size = Math.min(
-    70,
-    Math.min(width, height) * (count <= 3 ? 0.128 : count <= 5 ? 0.188 - 0.018 * count : 0.58 / count),
-  );
+  // Four or five members fill a wide picture as a flat ring, whose labels find room at its sides and in its corners.
+  const isFlat = (count === 4 || count === 5) && width >= FLAT.width && width >= FLAT.ratio * height;
+  const share = count <= 3 || isFlat ? 0.128 : count <= 5 ? 0.188 - 0.018 * count : 0.58 / count;
+  const size = Math.min(70, Math.min(width, height) * share);
   const first = -Math.PI / 2 - (count % 2 ? 0 : Math.PI / count);
   const ring = order.map((_, index) => {
     const angle = first + (2 * Math.PI * index) / count;
@@ -78,8 +88,8 @@ export function layOut(names, sides, width, height, free = sides.length ? SUM.he
   const wide = (width - 2 * margin) / Math.max(right - left, 1);
   // A narrow picture with many members has no room for a side's sum beside them, so it gets some below.
   const below = sides.length && count > 3 && width < 500 ? SUM.height + 6 : 0;
-  const high = (height - 2 * margin - 2 * free - below) / Math.max(bottom - top, 1);
-  const [scaleX, scaleY] = [Math.min(wide, 1.6 * high, width / 3.2), Math.min(high, 1.2 * wide)];
+  const high = (height - 2 * margin - (isFlat ? 0 : 2 * free) - below) / Math.max(bottom - top, 1);
+  const [scaleX, scaleY] = [Math.min(wide, (isFlat ? 2.6 : 1.6) * high, width / 3.2), Math.min(high, 1.2 * wide)];
   return new Map(
     points.map(({ x, y }, index) => [
       order[index],

@@ -58,7 +58,7 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
     return {
       because: "the cluster is new",
       stations: ["the members start", `${name} reaches a majority`],
-      lesson: "A new cluster has no leader to wait for, so its first election needs no timers.",
+      lesson: "That is a shortcut of miniraft: a new cluster of etcd waits for a random timer.",
     };
   }
   if (why !== "timeout") return null;

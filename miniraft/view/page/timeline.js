@@ -144,7 +144,7 @@ export class Timeline {
   #entries(events, y) {
     const byPlace = new Map(events.filter(({ category }) => category === "write").map((event) => [Math.round(this.x(event.time) / 3), event]));
     return svg("g", { class: "lane" },
-      svg("text", { class: "label small", x: 4, y: y + 12 }, "all writes"),
+      svg("text", { class: "label small", x: 0, y: y + 12 }, "committed"),
       ...[...byPlace.values()].map((event) => svg("rect", { class: "written", x: this.x(event.time) - 1, y: y + 4, width: 2.5, height: 9 },
         svg("title", {}, `${clock(event.time)} ${event.member} ${event.text}`))));
   }
@@ -158,6 +158,7 @@ export class Timeline {
   }
 
   #writes(requests, y) {
+    if (!requests.length) return null;
     const drawn = {}; // x of the last one of each kind, to skip those that would overlap it
     const seen = requests.filter(({ time, ok, unknown, operation }) => {
       const kind = `${ok} ${unknown} ${operation}`;
@@ -175,8 +176,8 @@ export class Timeline {
         : svg("g", { class: `request refused ${kind}` }, title, svg("path", { d: `M${x - 4} ${y + 30}l8 8m0-8-8 8` }));
     });
     return svg("g", { class: "lane" },
-      svg("text", { class: "label small", x: 4, y: y + 25 }, "OK"),
-      svg("text", { class: "label small", x: 4, y: y + 38 }, "no OK"),
+      svg("text", { class: "label small", x: 0, y: y + 25 }, "OK"),
+      svg("text", { class: "label small", x: 0, y: y + 38 }, "no OK"),
       ...dots);
   }
 

@@ -98,6 +98,7 @@
  * @property {"full" | "status"} detail
  * @property {string} arguments
  * @property {string} etcdctl
+ * @property {boolean} mayReadAll whether the page may read keys that its user has not named
  */
 
 /**

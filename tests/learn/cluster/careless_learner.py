@@ -26,7 +26,8 @@ _READ = """() => {
         label: text(button),
         leavesNoTrace: all(`${place} .typed-it`).length > 0,
         expected: all(`${place} .more > p`)[0]?.textContent ?? "",
-        otherAdvice: all(".steps > li.seen").length && !isOver ? text("#why") + text("#no-introduction") : "",
+        otherAdvice: all(".steps > li.seen").length && !isOver
+            ? text("#why") + text("#advice") + text("#no-introduction") : "",
     };
 }"""
 # In one go, so that a button whose meaning has just changed is not pressed.

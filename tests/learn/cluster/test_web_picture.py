@@ -167,6 +167,49 @@ def test_the_legend_has_only_what_the_picture_uses(cluster, page):
     assert not re.search("timer|votes so far", page.locator(".picture .legend").inner_text())
 
 
+def test_a_put_in_a_terminal_is_shown_on_each_member_and_in_the_logs(cluster, page):
+    url = status(cluster.directory)["members"][0]["client_url"]
+    with Client(url, timeout=PATIENCE_MS / 1000) as client:
+        client.put("name", "<b>alice</b>")
+    for name in ("n1", "n2", "n3"):
+        page.locator(f"[data-copy={name}]", has_text="name = <b>alic…").wait_for()
+        wait_for_text(page, f"[data-log={name}] td.applied", "put name <b>alic…")
+
+
+# Returns whether the legend has the heartbeat when one is drawn, and two seconds after it has gone.
+LEGEND_OF_A_HEARTBEAT = """async () => {
+    const { drawLegend } = await import("/legend.js");
+    const isListed = () => (drawLegend(null), !document.querySelector("[data-mark=heartbeat]").hidden);
+    const dot = document.getElementById("motion").appendChild(document.createElement("g"));
+    dot.className = "flight heartbeat";
+    const atFirst = isListed();
+    dot.remove();
+    const later = performance.now() + 2000;
+    performance.now = () => later;
+    return [atFirst, isListed()];
+}"""
+
+
+def test_a_message_leaves_the_legend_soon_after_the_picture(page):
+    assert page.evaluate(LEGEND_OF_A_HEARTBEAT) == [True, False]
+
+
+CUT_STEPS = """() => {
+    const { top } = document.querySelector(".steps").getBoundingClientRect();
+    const boxes = [...document.querySelectorAll(".steps > li")].map((step) => step.getBoundingClientRect());
+    return boxes.filter((box) => box.top < top - 1 && box.bottom > top + 1).length;
+}"""
+
+
+def test_the_list_of_steps_is_not_cut_inside_a_step(page):
+    page.set_viewport_size({"width": 1280, "height": 720})
+    prepare_scenario(page, "Restart everything")
+    for index in range(3):
+        run_step(page, index)
+        assert page.evaluate(CUT_STEPS) == 0
+    assert page.locator(".steps").evaluate("(list) => list.scrollTop") > 0, "the list is too long to fit"
+
+
 def test_a_put_that_fails_does_not_take_the_place_of_a_key_on_the_cards(cluster, page):
     for key in ("first", "second"):
         put(page, key)
@@ -431,6 +474,38 @@ def test_under_compose_a_command_runs_in_the_container_that_it_is_for(cluster, b
         wait_for_text(page, "#ask-put", re.compile("exec -e ETCDCTL_ENDPOINTS=.* view etcdctl-py put"))
 
 
+# The lower edge of the first letter of each element
+BOTTOMS = """(all) => all.map((one) => {
+    const range = new Range();
+    range.selectNodeContents(document.createTreeWalker(one, NodeFilter.SHOW_TEXT).nextNode());
+    return range.getClientRects()[0].bottom;
+})"""
+
+
+def test_under_compose_the_page_offers_and_claims_only_what_is_so(cluster, browser, tmp_path):
+    endpoint = status(cluster.directory)["members"][0]["client_url"]
+    words = ("--compose", f"--endpoints={endpoint}", "--listen=0")
+    with opened(cluster, browser) as page, running(tmp_path, *words, command="view") as viewer:
+        page.goto(viewer.wait_for("^web url=").partition("=")[2])
+        open_panels(page)
+        prepare_scenario(page, "Kill the leader")
+        assert page.locator(".members > summary span").text_content() == "stop, start, cut"
+        page.locator("[data-node=n1]").click()
+        assert page.locator("#menu button").all_inner_texts() == ["kill -9", "stop", "pause"]
+        page.locator("#menu [data-command=kill]").click()
+        wait_for_text(page, "#result", "docker compose kill n1")
+        label, command = page.locator("#result .advised > *").evaluate_all(BOTTOMS)
+        assert abs(label - command) <= 1
+
+        with Client(endpoint, timeout=PATIENCE_MS / 1000) as client:
+            client.put("typed", "1")
+        page.locator("#lanes .written").first.wait_for(state="attached")
+        assert page.locator("#lanes .label.small").all_text_contents() == ["committed"]
+        put(page, "pressed")
+        wait_for_text(page, ".timeline .note", "the answers that this page has got")
+        assert page.locator("#lanes .label.small").all_text_contents() == ["committed", "OK", "no OK"]
+
+
 def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
     endpoint = status(cluster.directory)["members"][0]["client_url"]
     words = ("--compose-file=my.yml", f"--endpoints={endpoint}", "--listen=0")
@@ -465,12 +540,15 @@ def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
         try:
             for name in ("n2", "n3"):
                 miniraft(cluster.directory, "pause", name)
-            assert wait_for_text(page, "#why", "unpause n2 n3").splitlines()[1:] == [
+            wait_for_text(page, "#advice", "unpause n2 n3")
+            assert page.locator("#advice .advised").all_text_contents() == [
                 "If paused: docker compose -f my.yml unpause n2 n3",
                 "If removed, disconnected or waiting: docker compose -f my.yml exec view miniraft doctor",
             ]
+            assert page.locator("#advice").get_by_role("button", name="copy the command").count() == 2
             miniraft(cluster.directory, "kill", "n2")
-            assert wait_for_text(page, "#why", "start n2").splitlines()[1:3] == [
+            wait_for_text(page, "#advice", "start n2")
+            assert page.locator("#advice .advised").all_text_contents()[:2] == [
                 "If stopped: docker compose -f my.yml start n2",
                 "If paused: docker compose -f my.yml unpause n3",
             ]
