@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from miniraft.cli import snapshots
-from miniraft.client import Client, rpcs
+from miniraft.client import Client, prefix, put, rpcs
 from miniraft.client import messages as pb
 from miniraft.testing import Etcd, EtcdCluster
 from miniraft.tools.backup import command
@@ -168,6 +168,24 @@ def test_a_quick_refill_does_not_hide_a_loss(member, tmp_path, is_emptied, compa
         assert done.code == 0, done.error_text
     assert (f"{precious} is not deleted" in done.error_text) == is_emptied
     assert names(tmp_path)[:-1] == ([precious, f"{precious}.keep"] if is_emptied else [])
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_drained_queue_neither_keeps_a_backup_nor_hides_a_loss(member, tmp_path, is_emptied):
+    """The only key that is left was written in the middle of more jobs than `backup` remembers at first."""
+    for first in range(0, 2400, 100):
+        member.client.transaction(then=[put(f"jobs/{number}", "") for number in range(first, first + 100)])
+        if first == 1100:
+            member.client.put("precious", "1")
+    member.client.delete(prefix("jobs/"))
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (earlier,) = tmp_path.iterdir()
+    if is_emptied:
+        member.reset()
+    for _ in range(30):
+        member.client.put("heartbeat", "1")
+    done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert (done.code, earlier.exists(), "another history" in done.error_text) == (0, is_emptied, is_emptied)
 
 
 def test_a_backup_that_cannot_be_compared_stays(member, tmp_path):

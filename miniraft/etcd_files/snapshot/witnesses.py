@@ -15,16 +15,17 @@ from miniraft.etcd_files.snapshot.contents import open_contents
 from miniraft.pb.kv_pb2 import KeyValue
 
 _CANDIDATES = 1000  # at each end of the history; most may be replaced or deleted later in the file
+_MORE_CANDIDATES = 10  # the factor for each further reading; all keys at once could take too much memory
 _WITNESSES = 8  # from each end
 
 Witness = tuple[str, str, int, int, int]
 
 
-def witnesses_in(file: Path) -> list[Witness]:
+def witnesses_in(file: Path, max_candidates: int = _CANDIDATES) -> list[Witness]:
     """Returns some of the oldest keys, which tend to last, and of the newest, which differ between histories.
 
-    Keys with a lease are left out, so the list is empty if no other exists. Raises ValueError if all
-    candidates were deleted, and the errors of `open_contents`.
+    Keys with a lease are left out, so the list is empty if no other exists. Raises the errors of
+    `open_contents`.
     """
     oldest: dict[bytes, Witness] = {}
     newest: dict[bytes, Witness] = {}
@@ -37,7 +38,7 @@ def witnesses_in(file: Path) -> list[Witness]:
                 if not pair.version or pair.lease:  # a deletion has no version
                     continue
                 digest = hashlib.sha256(pair.value).hexdigest()
-                candidates = oldest if len(oldest) < _CANDIDATES else newest
+                candidates = oldest if len(oldest) < max_candidates else newest
                 candidates[pair.key] = (
                     pair.key.hex(),
                     digest,
@@ -45,12 +46,12 @@ def witnesses_in(file: Path) -> list[Witness]:
                     pair.mod_revision,
                     pair.version,
                 )
-                if len(newest) > _CANDIDATES:
+                if len(newest) > max_candidates:
                     del newest[next(iter(newest))]
                     has_passed_over = True
     by_age = sorted([*oldest.values(), *newest.values()], key=lambda witness: witness[3])
-    if has_passed_over and not by_age:
-        raise ValueError("its oldest and its newest keys were all deleted")
+    if has_passed_over and not by_age:  # all were deleted, as when a long queue has been drained
+        return witnesses_in(file, max_candidates * _MORE_CANDIDATES)
     return [*dict.fromkeys([*by_age[:_WITNESSES], *by_age[-_WITNESSES:]])]
 
 

@@ -27,7 +27,10 @@ if TYPE_CHECKING:
 
 _REASONS = {
     Judgement.NO: "the cluster has another history, as it does after it has started empty",
-    Judgement.CANNOT_TELL: "none of the keys that were compared shows that the cluster still has its history",
+    Judgement.CANNOT_TELL: (
+        "none of the keys that were compared shows that the cluster still has its history. If that happens "
+        "at every backup, put one key that never changes"
+    ),
 }
 
 
