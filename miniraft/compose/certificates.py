@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from miniraft.certs.__main__ import warn
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.leaves import Member, Request
-from miniraft.certs.make import make
+from miniraft.certs.make import CaIsDueError, make
 from miniraft.common.deployment import COMPOSE_MEMBERS
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ def issue(certs: Path, ca_keys: Path, *, clients: tuple[str, ...] = (), renew: b
             elif is_new:  # with the old key, the deleted certificates would stay valid
                 (ca_keys / key).unlink(missing_ok=True)
         directory = _SplitDirectory(shared, private)
-        make(directory, Request(_MEMBERS, extra_clients=clients, renew=renew, needs_client=True))
+        with suppress(CaIsDueError):  # the second renewal reports that, once it has handled the other clients
+            make(directory, Request(_MEMBERS, extra_clients=clients, renew=renew, needs_client=True))
         if renew:  # also the clients of earlier commands
             make(directory, Request((), renew=True), warn)

@@ -273,6 +273,16 @@ def test_compose_renews_every_certificate_as_it_is(tmp_path):
     assert {name for name in before if after[name] == old[name]} == {"ca.crt", "peer-ca.crt"}
 
 
+def test_compose_renews_the_clients_too_before_it_fails_for_a_ca_that_is_due(tmp_path, capsys):
+    shared = tmp_path / "certs"
+    certs(shared, "--member=n1", "--client=ada", "--days=10", "--ca-days=20")
+    old = content(shared)
+    with pytest.raises(CertificateError, match=r"cannot extend ca\.crt"):
+        issue(shared, tmp_path / "keys", renew=True)
+    assert content(shared)["client-ada.crt"] != old["client-ada.crt"]
+    assert "warning: the CA ca.crt expires" in capsys.readouterr().err
+
+
 def test_a_refused_owner_leaves_no_directory(tmp_path, monkeypatch):
     def refuse(*_, **__):
         raise PermissionError(1, "Operation not permitted")
