@@ -161,6 +161,7 @@ class Facts:
     lost: str = ""  # the value of --lost
     loss: Loss = field(default_factory=Loss)  # what that permits
     container: Deployment | None = None  # the one in which doctor runs
+    must_compare_data: bool = False  # the user has given --hashes
     peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only in case of doubt
     probed: dict[int, Probed] = field(default_factory=dict)  # the peer URLs by member ID; only for --lost
     answering: list[Answering] = field(default_factory=list)

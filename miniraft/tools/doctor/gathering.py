@@ -89,7 +89,10 @@ class _Gatherer:
         self._client = client.within(settings.timeout_seconds, wait_for_ready=False)
         self._settings = settings
         self._facts = Facts(
-            sample_seconds=settings.sample_seconds, lost=settings.lost, container=settings.container
+            sample_seconds=settings.sample_seconds,
+            lost=settings.lost,
+            container=settings.container,
+            must_compare_data=bool(settings.hashes),
         )
         self._context = cache(self._make_context)
         self._metrics_urls: dict[str, str] = {}  # by member id

@@ -519,6 +519,8 @@ def test_users(secured):
     if patient.members[0].program == MINIRAFT:
         assert plain.code == 0, plain
         assert b"Whether the members have the same data: etcdserver: permission denied" in plain.out
+        asked = run_ours(*flags, "--user=ada:secret", "--hashes")
+        assert (asked.code, b"Nothing needs action" in asked.out) == (3, False), asked
     else:
         assert "give --user=root" in plain.error_text
 

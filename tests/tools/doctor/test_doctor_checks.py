@@ -403,6 +403,21 @@ def test_a_cluster_is_not_called_healthy_unless_its_members_were_seen():
         assert "Nothing needs action" not in "".join(_lines(report, []))
 
 
+@pytest.mark.parametrize(
+    ("last", "verdict"),
+    [
+        (Hash(100, 0, 1), Judgement.YES),
+        (None, Judgement.CANNOT_TELL),
+        (Hash(100, 7, 2), Judgement.CANNOT_TELL),
+    ],
+)
+def test_a_comparison_that_was_asked_for_must_cover_all_voters(last, verdict):
+    facts = cluster(must_compare_data=True)
+    for hashed, found_hash in zip(facts.answering, (Hash(100, 0, 1), Hash(100, 0, 1), last), strict=True):
+        hashed.hash = found_hash
+    assert judge(facts).is_healthy is verdict
+
+
 def test_a_copy_does_not_outvote_a_member():
     facts = cluster(member(2, now="miniraft_keyspace_replaced_time_seconds 5\n"))
     for hashed, value in zip(facts.answering, (1, 1, 2), strict=True):

@@ -64,7 +64,7 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
             sorted(findings, key=lambda finding: (not finding.needs_action, finding.name in _CONSEQUENCES))
         ),
         tuple(Unchecked(*map(printable, item)) for item in unchecked),
-        cannot_tell=not (facts.is_backup or _has_seen_the_members(facts)),
+        cannot_tell=not (facts.is_backup or (_has_seen_the_members(facts) and _has_compared_as_asked(facts))),
     )
 
 
@@ -74,6 +74,14 @@ def _has_seen_the_members(facts: Facts) -> bool:
     Most checks pass over a member that gave no second status, so their silence would prove nothing.
     """
     return bool(facts.members) and all(member.answered_twice for member in facts.answering)
+
+
+def _has_compared_as_asked(facts: Facts) -> bool:
+    """Whether the data of all voters has been compared, if the user has asked for that."""
+    if not facts.must_compare_data or len(facts.voters) < 2:
+        return True
+    voter_ids = {voter.ID for voter in facts.voters}
+    return any(voter_ids <= hashes.keys() for hashes in data.comparable_hashes(facts).values())
 
 
 def _printable_advice(advice: str) -> Advice:

@@ -222,9 +222,8 @@ def fragmentation(facts: Facts) -> Results:
         )
 
 
-@check
-def hashes(facts: Facts) -> Results:
-    """Reports members with different data at the same revision.
+def comparable_hashes(facts: Facts) -> dict[tuple[int, int, str], dict[int, int]]:
+    """Returns the hashes by member ID, in groups with the same revision, compaction and version.
 
     Only hashes of the same etcd version are compared, because versions differ in what they hash.
     """
@@ -232,6 +231,13 @@ def hashes(facts: Facts) -> Results:
     for hashed in facts.answering:
         if hashed.hash:
             groups.setdefault((*hashed.hash[:2], hashed.status.version), {})[hashed.id] = hashed.hash.value
+    return groups
+
+
+@check
+def hashes(facts: Facts) -> Results:
+    """Reports members with different data at the same revision."""
+    groups = comparable_hashes(facts)
     if len(groups) > 1:
         why = "only those with the same version and the same last compaction could be compared"
         yield Unchecked("Whether all members have the same data", why)
