@@ -1,4 +1,4 @@
-"""Makes the screenshots of the web UI in docs/images, from real members.
+"""Makes the screenshots of the web UI in docs/images, from real members. The first needs Docker.
 
 python -m tests.learn.cluster.page_picture
 """
@@ -7,26 +7,40 @@ import tempfile
 from pathlib import Path
 
 from tests.support.browser import running_browser, wait_for_text
+from tests.support.compose import ComposeCluster
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import ROOT, miniraft, running
+from tests.support.local_cluster import ROOT, running
 from tests.support.scenarios import prepare_scenario, run_step
 
 IMAGES = ROOT / "docs" / "images"
 
 
-def take_election(page, cluster):
-    """Three members, just after their leader was killed."""
-    prepare_scenario(page, "Kill the leader")
-    page.get_by_role("button", name="put", exact=True).click()
-    page.locator("#way .passed", has_text="answers").wait_for()
-    miniraft(cluster.directory, "kill", "leader")
-    wait_for_text(page, "#why", "connection closed")
-    wait_for_text(page, "#quorum-words", "alive 2/3")
-    page.evaluate("scrollTo(0, 0)")
-    stage = page.locator("#stage").bounding_box()
-    page.locator("#way").evaluate("way => way.style.visibility = 'hidden'")  # the margin would cut it
-    clip = {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": stage["y"] + stage["height"] + 14}
-    page.screenshot(path=IMAGES / "election.png", clip=clip)
+def take_election():
+    """The README's first commands, under Compose. Its text and the picture's description name the winner."""
+    page_port, *ports = free_ports(4)
+    by_name = {f"n{number}": port for number, port in enumerate(ports, 1)}
+    with tempfile.TemporaryDirectory() as directory, running_browser() as browser:
+        files = ["docker-compose.yml"]
+        cluster = ComposeCluster(
+            "miniraft-picture", files, by_name, page_port, Path(directory), has_health_checks=True
+        )
+        try:
+            cluster.compose("up", "--detach", "--wait")
+            cluster.compose("exec", "n2", "etcdctl-py", "put", "greeting", "hello")
+            page = browser.new_page(viewport={"width": 800, "height": 700}, device_scale_factor=1.5)
+            page.set_default_timeout(120_000)
+            page.goto(cluster.page_url)
+            wait_for_text(page, "#stage", "greeting = hello")
+            cluster.compose("kill", "n1")
+            cluster.compose("exec", "view", "etcdctl-py", "put", "greeting", "hi")
+            wait_for_text(page, "#why", "connection closed")
+            wait_for_text(page, "#stage", "greeting = hi")
+            page.locator("#way").evaluate("way => way.style.visibility = 'hidden'")  # the margin would cut it
+            stage = page.locator("#stage").bounding_box()
+            clip = {"x": 0, "y": 0, "width": 800, "height": stage["y"] + stage["height"] + 14}
+            page.screenshot(path=IMAGES / "election.png", clip=clip, full_page=True)
+        finally:
+            cluster.destroy()
 
 
 def take_partition(page, _cluster):
@@ -52,5 +66,5 @@ def run(take, nodes, **page_options):
 
 
 if __name__ == "__main__":
-    run(take_election, 3, viewport={"width": 800, "height": 700}, device_scale_factor=1.5)
+    take_election()
     run(take_partition, 5, viewport={"width": 1400, "height": 920})
