@@ -194,6 +194,7 @@ OTHERS_PROGRAMS = (
     "mkdir",
     "mv",
     "openssl",
+    "printf",
     "python3",
     "ssh",
     "systemctl",
