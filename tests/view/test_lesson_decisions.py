@@ -19,6 +19,7 @@ import * as absence from "./absence.js";
 import * as story from "./story.js";
 import { doneEarly } from "./early.js";
 import { ballotsOf, whyWords } from "./election.js";
+import { firstElection } from "./first-election.js";
 import { linesOf } from "./instructions.js";
 import { latestKeys } from "./latest-keys.js";
 import { majorities } from "./majorities.js";
@@ -428,3 +429,23 @@ def test_five_members_fill_the_picture_of_a_laptop(evaluate, height):
 )
 def test_the_list_of_steps_begins_with_a_whole_step(evaluate, heights, most, height):
     assert evaluate(f"wholeStepsHeight({heights}, 380, {most})") == height
+
+
+@pytest.mark.parametrize(("cut", "is_typed"), [(2, False), (3, True)])
+def test_the_first_election_needs_every_link_cut(evaluate, cut, is_typed):
+    links = [["n1", "n2"], ["n1", "n3"], ["n2", "n3"]][:cut]
+    records = [*healthy(), {"kind": "cuts", "time": 500, "links": links, "sides": []}]
+    action = "firstElection.steps[0].run({ all: given.names })[0]"
+    assert evaluate(f"hasEffect({action}, firstElection.steps[0], known, {{}})", records) == is_typed
+
+
+def test_the_first_election_shows_the_flag_by_which_the_members_know_each_other(evaluate):
+    members = [{"name": name, "peerUrls": [f"https://{name}:2380"]} for name in names(2)]
+    records = [{"kind": "membership", "time": 0, "members": members}]
+    flag = evaluate("firstElection.steps[0].quote(known)", records)
+    assert flag == "--initial-cluster=n1=https://n1:2380,n2=https://n2:2380"
+
+
+@pytest.mark.parametrize(("why", "told"), [("timeout", "its timer ran out"), ("transfer", "to take over")])
+def test_the_first_election_tells_of_a_timer_only_if_the_winner_does(evaluate, why, told):
+    assert told in evaluate("firstElection.steps[1].why(known)", [*healthy(), *succeeded(why)])

@@ -140,7 +140,8 @@ def test_the_numbers_are_the_clusters_own(viewer):
     viewer.hears(2, 3)  # behind
     assert quorum_words(viewer.waits()) == "alive 3/4, quorum 3, can lose 0"
     assert viewer.records("membership")[-1]["members"][3] == {
-        "name": "n4", "id": "4", "url": "", "learner": False, "started": False
+        "name": "n4", "id": "4", "url": "", "peerUrls": ["https://n4.example:2380"],
+        "learner": False, "started": False
     }  # fmt: skip
     started = listed(4, peer_urls=["https://n4.example:2380"])
     viewer.loses(1)

@@ -19,7 +19,7 @@ request     a put or get of the web UI, see `request_record`
 
 Of the cluster:
 
-membership  members: [{name, id (hex), url, learner, started}]: its own list
+membership  members: [{name, id (hex), url, peerUrls, learner, started}]: its own list
 cuts        links: [[a, b]], sides: [{members, voters, total, needs}], both empty when healed; else canLose
 alarms      names: of the active alarms, which make all members refuse puts
 mismatch    text: a warning while the endpoints belong to different clusters, then empty
@@ -203,6 +203,7 @@ def membership_record(members: Iterable[Listed], time_ms: float) -> Record:
                 "name": member.name,
                 "id": f"{member.id:x}",
                 "url": member.url,
+                "peerUrls": [printable(url) for url in member.peer_urls],
                 "learner": member.is_learner,
                 "started": bool(member.client_urls),
             }

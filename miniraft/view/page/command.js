@@ -14,6 +14,15 @@ export function setCommand(element, line = "") {
   return element;
 }
 
+/**
+ * Shows a flag whose value is a list, so that its lines break between the items.
+ * @type {(element: Element, flag?: string) => void}
+ */
+export function setFlag(element, flag = "") {
+  if (element.textContent === visible(flag)) return;
+  element.replaceChildren(...flag.split(/(?<=,|^[^=]*=)/).map((part) => html("span", {}, part)));
+}
+
 /** @type {(line: string) => Element} */
 export const commandOf = (line) => setCommand(html("code"), line);
 

@@ -3,6 +3,7 @@
 import { etcdctlLine, quote } from "./words.js";
 import { lineOfSource } from "./preparation.js";
 
+export { firstElection } from "./first-election.js";
 export const NOTE = "The equivalent commands for a terminal:";
 export const scenarios = []; // those that only this source has
 

@@ -59,7 +59,7 @@ export const changesNetwork = ({ post }) => post === "/partition" || post === "/
 const sidesAfter = ({ body }) => body?.groups ?? [];
 
 /** @type {(sides: string[][]) => [string, string][]} */
-const linksBetween = (sides) =>
+export const linksBetween = (sides) =>
   pairsOf(sides.flat()).filter((link) => !sides.some((side) => link.every((name) => side.includes(name))));
 
 /** @type {(some: [string, string][], all: [string, string][]) => boolean} */
@@ -191,7 +191,8 @@ function networkWayBack({ links, sides, awaited }, { cuts }) {
     return { words: "The network is cut, but this step needs all members connected.", actions: [HEAL] };
   }
   const found = cuts.links.length ? "cut in another way" : "whole";
-  const words = `The network is ${found}, but this step needs ${sides.map(list).join(" cut off from ")}.`;
+  const needed = sides.length > 2 ? "every link cut" : sides.map(list).join(" cut off from ");
+  const words = `The network is ${found}, but this step needs ${needed}.`;
   return { words, actions: [partition(sides)] };
 }
 

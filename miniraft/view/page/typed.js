@@ -4,6 +4,7 @@
 
 import { isCut } from "./network.js";
 import { refused } from "./scenarios.js";
+import { linksBetween } from "./situation.js";
 import { WRITER_KEY } from "./story.js";
 
 /** @import { Action, Answer, Entry, Known, Log, Step } from "./types.js" */
@@ -33,8 +34,8 @@ export function hasEffect(action, step, known, baseline) {
   if (post === "/heal") return !cuts.links.length;
   if (post === "/partition" && body?.groups) {
     /** @type {string[][]} */
-    const [near, far] = body.groups;
-    return near.every((one) => far.every((other) => isCut(cuts.links, [one, other])));
+    const sides = body.groups;
+    return linksBetween(sides).every((link) => isCut(cuts.links, link));
   }
   if (!members.some(({ log }) => log)) return null;
   if (write) {

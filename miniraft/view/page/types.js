@@ -1,7 +1,7 @@
 // The types of what a source sends, which miniraft/view/model/records.py defines, and of what the page makes of it.
 // Times are milliseconds since the epoch on the source's clock. Members are names.
 
-/** @typedef {{name: string, id: string, url: string, learner: boolean, started: boolean}} Listed */
+/** @typedef {{name: string, id: string, url: string, peerUrls: string[], learner: boolean, started: boolean}} Listed */
 /** @typedef {{member: string, granted: boolean, reason: string}} Vote */
 /** @typedef {{term: number, preVote: boolean, needed: number, votes: Vote[], time: number}} Round */
 /** @typedef {{index: number, term: number, operation: string, key: string, origin: string, value?: string}} Entry */
@@ -139,6 +139,7 @@
  * @property {string[]} others
  * @property {string[]} victims as many of the others as it takes to lose the quorum
  * @property {number} begun
+ * @property {number} doneAt when the latest step was run
  * @property {Moment} now
  * @property {Cluster} cluster
  * @property {{on: boolean}} writer
@@ -158,6 +159,7 @@
  *   expected result false for good. Which members must run, and which links be cut, follows from the earlier steps.
  * @property {(known: Known) => string | false | undefined} [missed] the same, after it has been run
  * @property {string | ((known: Known) => string)} [why] a function is asked once the result has been seen
+ * @property {(known: Known) => string} [quote] a flag to show below the reason
  * @property {(known: Known) => string | false} [overtaken] a text, if all that the step is for has happened unseen
  * @property {(known: Known) => string} [typed] its result, if the user says that its line was typed
  * @property {string} [shows] the panel that opens when it is run

@@ -15,6 +15,7 @@ SCENARIOS = {
     "A write that reached a minority": ["is not committed", "is blue", "dropped entr"],
     "A stale serializable read": ["is old", "failed: ", "is new"],
     "Restart everything": ["none alive", "is yes"],
+    "The first election": ["nobody leads", r"n\d leads in term", "skips the first wait"],
     "A leader is cut off": ["is not committed", r"of term \d+ on one side, of term \d+ on the other", AGREE],
     "Split five members 3 + 2": ["leads in term", "acknowledged", NO_OK, AGREE, "is green"],
     "Split four members 2 + 2": ["no leader on either side", NO_OK, NO_OK, AGREE],

@@ -23,6 +23,7 @@ SCENARIOS = {
     "Lose the quorum": [COMMITTED, "no leader", TYPED, TYPED, LEADS, COMMITTED, FOLLOWS],
     "A stale serializable read": [COMMITTED, LEADS, COMMITTED, "alone", TYPED, TYPED, FOLLOWS, TYPED],
     "Restart everything": [COMMITTED, "none alive", FOLLOWS, TYPED],
+    "The first election": ["nobody leads", LEADS, "skips the first wait"],
 }
 
 

@@ -250,6 +250,10 @@ def test_every_scenario_runs_unattended(page):
         seen[title] = run_scenario(page, title)
     assert seen["Restart everything"][3] == "✓ the answer is yes"
     assert seen["A split vote"][3].startswith("✓ nobody led in term")
+    tie, end = seen["The first election"][-2:]
+    tied = re.fullmatch(r"✓ n1, n2 and n3 each voted for itself in term (\d+), and nobody has 2 votes", tie)
+    assert tied, tie
+    assert int(end.split()[-1]) > int(tied[1])
 
 
 def test_the_page_mentions_no_terminal_and_fits_a_narrow_window(page):

@@ -3,6 +3,7 @@
 import { splitVote } from "./split_vote.js";
 import { etcdctlLine } from "./words.js";
 
+export { firstElectionWithTie as firstElection } from "./split_vote.js";
 export const NOTE = "What the button does:";
 export const scenarios = [splitVote];
 

@@ -1,4 +1,9 @@
-// The scenario that needs a network which can hold messages. See scenarios.js for its form.
+// The scenarios that need a network which can hold messages. See scenarios.js for their form.
+
+import { allAskInVain, cutAll, firstElection } from "./first-election.js";
+import { HEAL } from "./network.js";
+import { everybodyFollows, leads } from "./scenarios.js";
+import { list } from "./words.js";
 
 /** @import { Action, Known, Round, Scenario } from "./types.js" */
 
@@ -64,6 +69,75 @@ export const splitVote = {
         leader.term > c.term + 1 &&
         !c.events.some(({ step, term }) => step === "elected" && term === c.term + 1) &&
         `nobody led in term ${c.term + 1}; ${leader.name} leads in term ${leader.term}`,
+    },
+  ],
+};
+
+/**
+ * Returns the first election since the step was run, with the members that stood in it; or null before there is one.
+ * @param {Known} c
+ */
+function electionAfterRelease({ history, all, doneAt }) {
+  /** @type {{member: string, time: number, role: string, term: number}[]} */
+  const records = all.flatMap((name) => history.tracks.get(name).raft);
+  const stood = records.filter(({ time, role }) => time >= doneAt && role === "candidate");
+  if (!stood.length) return null;
+  const term = Math.min(...stood.map((record) => record.term));
+  const candidates = [...new Set(stood.filter((record) => record.term === term).map(({ member }) => member))];
+  return { term, candidates, winner: history.leaders.get(term) };
+}
+
+/**
+ * Says that the votes were split, once no candidate can reach a majority.
+ * @param {Known} c
+ */
+function tieWords(c) {
+  const election = electionAfterRelease(c);
+  if (!election) return false;
+  const { term, candidates, winner } = election;
+  if (winner) return false;
+  const mostVotes = 1 + c.now.total - candidates.length;
+  const isLost = mostVotes < c.now.quorum || c.now.term > term;
+  return isLost && `${list(candidates)} each voted for itself in term ${term}, and nobody has ${c.now.quorum} votes`;
+}
+
+/**
+ * A message that the user drops or delays can give one member a head start.
+ * @param {Known} c
+ */
+function unlessTied(c) {
+  const winner = electionAfterRelease(c)?.winner;
+  return winner && `${winner} was faster than the others, so the votes were not split.`;
+}
+
+/** @type {Scenario} */
+export const firstElectionWithTie = {
+  ...firstElection,
+  about: `${firstElection.about} Slow time down to follow the votes.`,
+  undo: [hold(false)],
+  steps: [
+    ...firstElection.steps,
+    {
+      say: () => "Now provoke a split vote. Cut every link again, and let the network hold all requests for votes.",
+      run: (c) => [{ write: false }, hold(true), cutAll(c)],
+      expect: "Nobody leads, and each member's requests wait in the network.",
+      why: "Random timers make a tie rare. If all requests arrive together, it is as if all timers were equal.",
+      seen: (moment) => allAskInVain(moment) && "every member is asking",
+    },
+    {
+      say: () => "Choose “20 × slower” below the picture. Then heal the network, and let all requests go at once.",
+      run: () => [HEAL, hold(false)],
+      expect: "All members stand in the same term, vote for themselves, and refuse each other.",
+      why: "This is a split vote. A member has one vote in each term, so a term in which all stand has no leader.",
+      missed: unlessTied,
+      seen: (_moment, c) => tieWords(c),
+    },
+    {
+      say: () => "Watch the new timers: the member with the shortest arc asks alone. Then go back to “real time”.",
+      run: () => [],
+      expect: "The tie is over, and one member leads in a later term.",
+      why: "Each candidate draws a new random timer. With equal timers, they would split the votes again and again.",
+      seen: (moment) => everybodyFollows(moment) && leads(moment),
     },
   ],
 };
