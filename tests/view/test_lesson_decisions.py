@@ -449,3 +449,8 @@ def test_the_first_election_shows_the_flag_by_which_the_members_know_each_other(
 @pytest.mark.parametrize(("why", "told"), [("timeout", "its timer ran out"), ("transfer", "to take over")])
 def test_the_first_election_tells_of_a_timer_only_if_the_winner_does(evaluate, why, told):
     assert told in evaluate("firstElection.steps[1].why(known)", [*healthy(), *succeeded(why)])
+
+
+@pytest.mark.parametrize(("source", "told"), [("compose", "the only voter"), ("cluster", "the lowest ID")])
+def test_the_first_election_says_how_this_kind_of_cluster_really_begins(evaluate, source, told):
+    assert told in evaluate(f"firstElection.steps[2].why({{ cluster: {{ source: '{source}' }} }})")

@@ -43,6 +43,17 @@ function whyItWon(known) {
   );
 }
 
+/** @param {Known} known */
+function differenceWords({ cluster }) {
+  const difference =
+    cluster.source === "compose"
+      ? "miniraft's Compose file sets --self-heal, which needs no race: the first member by name begins as the only " +
+        "voter, elects itself, and then adds the others one at a time."
+      : "miniraft takes a shortcut, to start sooner: once a majority is connected, the member with the lowest ID " +
+        "among them asks for votes without waiting. It needs the same votes, and if it fails, the timers decide.";
+  return `A new cluster of etcd waits for a random timer, as you have just seen. ${difference}`;
+}
+
 /** @type {Scenario} */
 export const firstElection = {
   title: "The first election",
@@ -72,10 +83,7 @@ export const firstElection = {
       say: () => "Compare this with a cluster that is really new.",
       run: () => [],
       expect: "One difference between etcd and miniraft.",
-      why:
-        "A new cluster of etcd waits for a random timer, as you have just seen. miniraft takes a shortcut, to start " +
-        "sooner: once a majority is connected, the member with the lowest ID among them asks for votes without " +
-        "waiting. It needs the same votes, and if it fails, the timers decide.",
+      why: differenceWords,
       seen: () => "only miniraft skips the first wait",
     },
   ],
