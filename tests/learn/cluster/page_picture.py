@@ -49,7 +49,7 @@ def take_partition(page, _cluster):
     for index in range(4):  # all but the healing
         run_step(page, index)
     page.locator("#way .passed", has_text="answers").wait_for()
-    page.screenshot(path=IMAGES / "cluster-page.png", clip={"x": 0, "y": 0, "width": 1400, "height": 890})
+    page.screenshot(path=IMAGES / "cluster-page.png", clip={"x": 0, "y": 0, "width": 1400, "height": 910})
 
 
 def run(take, nodes, **page_options):
