@@ -49,7 +49,9 @@ def take_partition(page, _cluster):
     for index in range(4):  # all but the healing
         run_step(page, index)
     page.locator("#way .passed", has_text="answers").wait_for()
-    page.screenshot(path=IMAGES / "cluster-page.png", clip={"x": 0, "y": 0, "width": 1400, "height": 910})
+    legend = page.locator("#logs-legend").bounding_box()
+    clip = {"x": 0, "y": 0, "width": 1400, "height": legend["y"] + legend["height"] + 8}
+    page.screenshot(path=IMAGES / "cluster-page.png", clip=clip, full_page=True)
 
 
 def run(take, nodes, **page_options):

@@ -194,19 +194,21 @@ def test_a_message_leaves_the_legend_soon_after_the_picture(page):
     assert page.evaluate(LEGEND_OF_A_HEARTBEAT) == [True, False]
 
 
-CUT_STEPS = """() => {
-    const { top } = document.querySelector(".steps").getBoundingClientRect();
-    const boxes = [...document.querySelectorAll(".steps > li")].map((step) => step.getBoundingClientRect());
-    return boxes.filter((box) => box.top < top - 1 && box.bottom > top + 1).length;
+# How far the list's upper edge is from that of the nearest step
+STEPS_CUT_BY = """() => {
+    const topOf = (one) => one.getBoundingClientRect().top;
+    const list = document.querySelector(".steps");
+    const shown = [...list.children].filter((step) => step.checkVisibility());
+    return Math.min(...shown.map((step) => Math.abs(topOf(step) - topOf(list))));
 }"""
 
 
 def test_the_list_of_steps_is_not_cut_inside_a_step(page):
     page.set_viewport_size({"width": 1280, "height": 720})
-    prepare_scenario(page, "Restart everything")
-    for index in range(3):
+    prepare_scenario(page, "Lose the quorum")
+    for index in range(4):
         run_step(page, index)
-        assert page.evaluate(CUT_STEPS) == 0
+        assert page.evaluate(STEPS_CUT_BY) <= 1
     assert page.locator(".steps").evaluate("(list) => list.scrollTop") > 0, "the list is too long to fit"
 
 
