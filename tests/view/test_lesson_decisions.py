@@ -20,6 +20,7 @@ import * as story from "./story.js";
 import { doneEarly } from "./early.js";
 import { ballotsOf, whyWords } from "./election.js";
 import { firstElection } from "./first-election.js";
+import { placeFlagWords } from "./flags.js";
 import { linesOf } from "./instructions.js";
 import { latestKeys } from "./latest-keys.js";
 import { majorities } from "./majorities.js";
@@ -454,3 +455,15 @@ def test_the_first_election_tells_of_a_timer_only_if_the_winner_does(evaluate, w
 @pytest.mark.parametrize(("source", "told"), [("compose", "the only voter"), ("cluster", "the lowest ID")])
 def test_the_first_election_says_how_this_kind_of_cluster_really_begins(evaluate, source, told):
     assert told in evaluate(f"firstElection.steps[2].why({{ cluster: {{ source: '{source}' }} }})")
+
+
+def test_a_step_that_cuts_links_is_not_said_to_need_them_whole(evaluate):
+    cut = {"kind": "cuts", "time": 500, "links": [["n1", "n2"], ["n1", "n3"]], "sides": []}
+    words = evaluate("preparation(firstElection, now, cluster).words", [*healthy(), cut])
+    assert words == "The network is cut, but this step has to begin with all members connected."
+
+
+def test_the_timeline_names_the_later_of_two_close_leaders(evaluate):
+    flags = [{"x": x, "words": "★ n1, term 2"} for x in (100, 760, 790)]
+    lefts = evaluate(f"placeFlagWords({json.dumps(flags)}, 800)")
+    assert [left is not None for left in lefts] == [True, False, True]

@@ -188,7 +188,7 @@ function networkWayBack({ links, sides, awaited }, { cuts }) {
     return { words: "The network is cut in another way than this step asks for. Heal it first.", actions: [HEAL] };
   }
   if (!sides.length) {
-    return { words: "The network is cut, but this step needs all members connected.", actions: [HEAL] };
+    return { words: "The network is cut, but this step has to begin with all members connected.", actions: [HEAL] };
   }
   const found = cuts.links.length ? "cut in another way" : "whole";
   const needed = sides.length > 2 ? "every link cut" : sides.map(list).join(" cut off from ");

@@ -1,6 +1,7 @@
 // Draws the timeline: each member's roles and terms, the commands for it, elections, and the outcomes of
 // requests. Dragging selects an earlier moment.
 
+import { placeFlagWords } from "./flags.js";
 import { clock, roleWords, termClass } from "./words.js";
 import { byId, setDrawing, svg } from "./dom.js";
 import { eventWords } from "./picture.js";
@@ -103,14 +104,13 @@ export class Timeline {
   }
 
   #flags(events, bottom, end) {
-    let free = 0;
-    return events.filter((event) => event.step === "elected").map((event) => {
-      const x = this.x(event.time);
-      const words = `★ ${event.member}, term ${event.term}`;
-      const long = words.length * 7.6 + 6;
-      const left = Math.min(x + 4, end - long);
-      const room = left >= free;
-      if (room) free = left + long;
+    const elections = events.filter((event) => event.step === "elected");
+    const flags = elections.map(({ time, member, term }) => ({ x: this.x(time), words: `★ ${member}, term ${term}` }));
+    const lefts = placeFlagWords(flags, end);
+    return elections.map((event, index) => {
+      const { x, words } = flags[index];
+      const left = lefts[index];
+      const room = left !== null;
       return svg("g", { class: `flag ${termClass(event.term)}` },
         svg("title", {}, `${clock(event.time)} ${event.member} ${event.text}`),
         svg("path", { d: `M${x} ${room ? 6 : FLAGS - 6}V${bottom}` }),
