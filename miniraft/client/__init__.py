@@ -17,15 +17,6 @@ The top-level modules handle a request: `client.py` has the methods and `keyspac
     transport/  endpoints, sockets, TLS and proxies
     runtime/    one implementation for threads and asyncio
 
-The logger `miniraft.client` warns of a failover to another member, an interrupted watch, a mirror that has
-stopped, a lost lease, lock or leadership, and a failed endpoint sync. At INFO it logs a resumed watch, a
-mirror that reloads, and synced endpoints. Further failovers from the same member within a minute are at
-DEBUG.
-
-That logger prints nothing until a program configures a handler, for example with
-`logging.basicConfig(level=logging.INFO)`. Its messages name endpoints and keys, but contain no values,
-passwords or tokens.
-
 The package is typed for `mypy --strict`; import types from `miniraft.client`. `Lock`, `Mirror` and other
 types with blocking methods come from a `Client`, and are short for `Lock[Sync]` and so on. An `AsyncClient`
 returns `Lock[Async]`.
