@@ -112,8 +112,7 @@ class OtherHistoryError(RefusedError):
 class NoSpaceError(RefusedError):
     """The space quota is used up: compact, defragment every member, then disarm the alarm.
 
-    On etcd, and on miniraft up to 0.11.10, the write may have been applied: they keep one that crosses the
-    quota, but give it this error.
+    On etcd, the write may have been applied: etcd keeps one that crosses the quota, but gives it this error.
 
     Or the disk of each member that was reached is full, and the message says so: free some space there.
     """
