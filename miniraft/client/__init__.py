@@ -20,6 +20,34 @@ The top-level modules handle a request: `client.py` has the methods and `keyspac
 The package is typed for `mypy --strict`; import types from `miniraft.client`. `Lock`, `Mirror` and other
 types with blocking methods come from a `Client`, and are short for `Lock[Sync]` and so on. An `AsyncClient`
 returns `Lock[Async]`.
+
+Older patch releases of etcd have these limits, which we have taken from etcd's source:
+
+- Before 3.4.38, 3.5.24 and 3.6.6, etcd logs warnings that contain a watch's expired token, whenever the
+  client checks an idle watch. Users who authenticate by certificate have no token.
+- Before 3.4.22 and 3.5.6, a client that was given `token=` raises `PermissionDeniedError` for a new watch
+  once that token has expired.
+- Before 3.4.31 and 3.5.13, an idle watch hears of the cluster's progress only every ten minutes
+  (`--experimental-watch-progress-notify-interval`), so a compaction can end it.
+- Before 3.4.34 and 3.5.16, `history` can miss changes.
+
+Through `etcd grpc-proxy`, errors keep their classes, and leases and locks work while authentication is off.
+These limits were found with the proxy of etcd 3.5, and other versions may have them too:
+
+- With authentication, leases and locks expire after their TTL, as those of `etcdctl` do. The proxy renews
+  them without the user's token, which miniraft refuses, as does etcd since 3.4.42, 3.5.28 and 3.6.9. The
+  refusal is not passed on, so the attribute `trouble` of the lease or lock says "no answer".
+- The proxy drops a watch's progress requests, so `history` and `revert` need a member's address.
+- The proxy does not reveal its member's revision. If that member falls behind, the client notices only that
+  its linearizable read fails.
+- While the proxy's member is down or hangs, a watch may stay open without an error, and the client then does
+  not fail over. A watch whose token has expired may stay silent after the member is back.
+- A proxy before 3.4.19 crashes in front of newer members, so upgrade it with them.
+
+While a load balancer keeps sending requests to a member that hangs, each such attempt costs a watch 5
+seconds, and a read a third of its timeout. A short-lived token can expire during every such wait, so that a
+watch never resumes. If a proxy or a member resets the HTTP/2 stream of a write, the client raises
+`OutcomeUnknownError`, unless the write is safe to repeat. A proxy that only forwards TCP resets no streams.
 """
 
 from typing import TYPE_CHECKING
