@@ -6,7 +6,8 @@ system, measures the worst again for longer, and prints the ten worst.
 With --features, it times every feature through every interface instead, on one member. With --known, it
 measures the gaps that earlier searches have found.
 
-Needs Linux, and etcd on the PATH or in the directory MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
+Needs Linux, and etcd on the PATH or in the directory MINIRAFT_REAL_ETCD. The method is in
+benchmarks/cliffs/__init__.py, and that of --features and --known in benchmarks/README.md.
 """
 
 from __future__ import annotations
