@@ -39,4 +39,7 @@ The manual lists the main differences from etcdctl and etcdutl. These are the sm
   name, because it would replace that link. A restore accepts a directory that holds only `lost+found`.
 - If a member is using the data directory, `etcdutl-py` does not wait for it. The exception is `defrag` with
   `--timeout`.
+- In two cases the tools try TLS first, and fall back to plaintext if the server does not speak TLS: for
+  `unix://` with certificates, and for `--insecure-skip-tls-verify` without a scheme or certificates. Over a
+  Unix socket the certificate must be for `localhost`, not for the name of the socket's file.
 """

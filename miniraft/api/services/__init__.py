@@ -20,4 +20,13 @@ The manual lists the main differences from etcd that a client may notice. These 
   enters the log.
 - miniraft rejects some JSON mistakes that etcd's gateway silently ignores, and says why: an unknown enum
   name, text after a request, and invalid JSON on a stream.
+- miniraft understands a JSON enum name in lower case, which etcd ignores.
+- A transaction may have 128 times `--max-txn-ops` operations and comparisons in all, by default 16,384. Only
+  nested transactions can reach this limit. etcd limits each level, but not the total.
+- A JSON request may contain about 200,000 JSON values. An object counts as two.
+- After a restore, a token from before it is refused as soon as the member is current, and a compaction at a
+  revision that only the bump has compacted succeeds.
+- A new connection has 20 s for its TLS handshake, and 30 s for the headers of an HTTP/1 request. etcd waits
+  five minutes for them.
+- An HTTP/1 request is rejected if only some of its header lines end with a bare line feed.
 """

@@ -24,4 +24,6 @@ The manual lists the main differences from etcd that an operator may notice. The
 - Setting a `--grpc-keepalive-*` flag to 0 turns that function off. etcd then uses gRPC's default.
 - When etcd listens on 0.0.0.0 and would advertise `localhost`, it advertises the address of the default route
   instead. miniraft does so only if the advertised URLs are not set, and only with an IPv4 address.
+- An empty `--host-whitelist`, or an empty list of allowed names, restricts nothing. In etcd it allows only an
+  empty name.
 """
