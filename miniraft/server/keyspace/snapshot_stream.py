@@ -10,6 +10,10 @@
 - A backup is needed most when the disk is full. Without ample space for the file, the process writes to a
   socket instead, at the client's pace, and a client that stops reading is cut off. Changes that the store had
   no space to commit are passed to the process too.
+
+Each backup needs a process, so a member creates at most two at a time. It sends at most four, and four more
+on `--listen-client-http-urls`. Further backups wait. While any are waiting, the member ends a backup whose
+client has read nothing for 10 seconds.
 """
 
 from __future__ import annotations
