@@ -13,14 +13,7 @@ The output directory contains:
 There are two CAs because, with only one, every client certificate would also give access to the peer
 port, and so allow clients to send Raft messages.
 
-The manual replaces a CA that is about to expire. If its key is safe, OpenSSL can also give it new dates, and
-all existing certificates stay valid:
-
-    openssl x509 -in ca.crt -signkey ca.key -days 3650 -out ca.new
-    openssl verify -CAfile ca.new client.crt && mv ca.new ca.crt
-
-The same goes for peer-ca. All members and clients then need the new files, and etcd members need a restart,
-one at a time. The certificates need a renewal too, because none of them outlasts the old CA.
+To give a CA new dates, see docs/operating/certificates.md#extend-a-ca.
 """
 
 from __future__ import annotations

@@ -79,8 +79,9 @@ def command(
     It connects as etcdctl does, with the same flags and variables, and finds the other members in the member
     list. Of a real etcd, and to a user other than root, it shows what Status and MemberList tell.
 
-    It prints the link to the web UI. That link has a secret, which is new at each start. If the output
-    is a pipe, it prints the name of a private file that has the link.
+    It prints the link to the web UI. That link has a secret, which is new at each start, unless the
+    variable MINIRAFT_LINK_FILE names a file that keeps it. If the output is a pipe, it prints the name of
+    a private file that has the link.
     """
     if context.invoked_subcommand is not None:
         return

@@ -14,11 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from miniraft import certs
 from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.environments import prepare_environment
-from tests.documentation.pages import blocks
+from tests.documentation.pages import blocks, recipe
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
@@ -120,9 +119,9 @@ def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
     run_page(clone, page, "Backup and restore")
 
 
-def test_a_ca_is_extended_as_the_docstring_of_certs_says(clone, tmp_path):
+def test_a_ca_is_extended_as_the_manual_says(clone, tmp_path):
     require_program("openssl")
-    for_clients = "\n".join(re.findall(r"^    (openssl .*)", certs.__doc__, re.MULTILINE))
+    for_clients = recipe("certificates.md", "openssl x509").strip()
     for_peers = re.sub(r"\bca\.", "peer-ca.", for_clients).replace("client.crt", "n1-peer.crt")
     page = tmp_path / "page.md"
     page.write_text(
