@@ -99,7 +99,7 @@ def _commands(group: Group, prefix: str) -> Iterator[tuple[str, str]]:
 def _flags(flags: Iterable[Flag]) -> Iterator[tuple[str, str]]:
     for flag in flags:
         short = f"-{flag.shorthand}, " if flag.shorthand else "    "
-        shown = flag.kind.show(flag.initial)
+        shown = "VALUE" if flag.initial is None else flag.kind.show(flag.initial)
         value = f"[={shown}]" if flag.kind is SWITCH else f"={shown}"
         yield f"{short}--{flag.long}{value}", flag.help
 

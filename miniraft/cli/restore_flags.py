@@ -5,7 +5,7 @@ They have a module of their own, so that etcdutl-py starts without importing the
 
 from __future__ import annotations
 
-from miniraft.cli.flags import string, switch, unsigned
+from miniraft.cli.flags import UNSIGNED, Flag, string, switch, unsigned
 
 RESTORE_FLAGS = (
     string("data-dir", "directory to create (default: <name>.etcd)"),
@@ -21,7 +21,13 @@ RESTORE_FLAGS = (
         "http://localhost:2380",
     ),
     switch("skip-hash-check", "accept a file without a hash; a member's own file may lack its last writes"),
-    unsigned("bump-revision", "raise the revision by at least this much; 0 keeps it, and the history"),
+    # It has no default, because 0 means the opposite of leaving it out.
+    Flag(
+        "bump-revision",
+        UNSIGNED,
+        None,
+        "raise the revision by at least this much; 0 keeps it, and the history",
+    ),
     switch("mark-compacted", "mark the bumped revision as compacted (goes with --bump-revision)"),
     unsigned("initial-memory-map-size", "accepted for compatibility, without effect"),
 )

@@ -15,7 +15,7 @@ DEFAULTS = {
     "snapshot restore": (
         "--name='default' --initial-cluster='default=http://localhost:2380'"
         " --initial-cluster-token='etcd-cluster' --initial-advertise-peer-urls='http://localhost:2380'"
-        " --bump-revision=0 --initial-memory-map-size=0"
+        " --bump-revision=VALUE --initial-memory-map-size=0"
     ),
 }
 GLOBAL_FLAGS = (
