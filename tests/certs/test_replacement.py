@@ -11,7 +11,7 @@ from miniraft.certs import CertificateError
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.issue import new_key
 from miniraft.certs.replacement import why_worse
-from tests.certs.files import certs, content, read, sign, without_syncs  # noqa: F401 (a fixture)
+from tests.certs.files import certs, content, failed_renewal, read, sign, without_syncs  # noqa: F401 (a fixture)
 
 
 @pytest.fixture
@@ -93,9 +93,8 @@ def test_a_renewal_does_not_change_the_type_of_a_key(directory):
     old = sign(
         directory, "client-app", "CN=app", key=rsa.generate_private_key(65537, 2048), edit=(plain, pss)
     )
-    assert "client-app.crt stays as it is, because the new certificate would not fit" in certs(
-        directory, "--renew"
-    )
+    said = failed_renewal(directory)
+    assert "client-app.crt stays as it is, because the new certificate would not fit" in said
     assert read(directory, "client-app") == old
 
 

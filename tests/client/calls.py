@@ -77,13 +77,14 @@ NEVER_WAIT = {
 _STEP = Step(b"never", "delete", mod_revision=1)
 # Their timeout applies to each of several requests.
 OF_MANY_REQUESTS = {
-    *("AnyClient.plan_revert", "AnyClient.revert", "RevertPlan.pairs", "RevertPlan.apply", "Changes.enter")
+    *("AnyClient.plan_revert", "AnyClient.revert", "RevertPlan.pairs", "RevertPlan.apply", "Changes.enter"),
+    "RevertPlan.undo",
 }
 
 
 def _plan(client):
     plan = RevertPlan(client._connection, client._connection, key("never"), drop_leases=False)
-    plan.steps = (_STEP,)
+    plan.steps, plan.revision = (_STEP,), 1
     return plan
 
 
@@ -234,5 +235,5 @@ CALLS = {
     **_feed("Scan"),
     **_feed("FolderListing"),
     **_feed("Changes"),
-    **_with_arguments("RevertPlan", pairs=(_STEP,), apply=()),
+    **_with_arguments("RevertPlan", pairs=(_STEP,), apply=(), undo=()),
 }
