@@ -2,6 +2,7 @@
 
 import re
 import signal
+import struct
 
 import grpc
 import pytest
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.real_time
 
 
 KEYS = 200 * PAGE_BYTES // 4096  # several pages of them
-PAGE_KIND_OFFSET = 10
+PAGE_KIND_OFFSET, RECORDS_START_OFFSET = 10, 14
 MARK = b"this value is going to be damaged "
 
 
@@ -173,7 +174,9 @@ def corrupt_pages(path):
     content = bytearray(path.read_bytes())
     for start in range(2 * PAGE_BYTES, len(content), PAGE_BYTES):
         page = content[start : start + PAGE_BYTES]
-        if MARK + b"%03d" % (KEYS // 2) in page:
+        # LMDB reuses its buffers, so the unused space in a page of another table may hold the key too.
+        (records_start,) = struct.unpack_from("=H", page, RECORDS_START_OFFSET)
+        if MARK + b"%03d" % (KEYS // 2) in page[records_start:]:
             content[start + PAGE_KIND_OFFSET] = 0
     path.write_bytes(content)
 
