@@ -1,7 +1,7 @@
 """Usage: miniraft-health [ready | member | view]
 
 ready   the member has a leader (the default)
-member  the member answers, and has had a leader since the container started
+member  the member answers, and has had a leader since the container started; waits up to 10 s for that
 view    the web UI answers, and the cluster has had the requested size since the container started
 """
 
@@ -10,15 +10,38 @@ view    the web UI answers, and the cluster has had the requested size since the
 import _socket
 import posix
 import sys
+import time
 
 _VIEW_ADDRESS = ("127.0.0.1", 2378)
+_WAIT_SECONDS = 10.0  # well below the timeout of the health check
+_PAUSE_SECONDS = 0.1
 
 
 def _ask_member(socket_path: bytes, page: bytes) -> bool:
     member = _socket.socket(_socket.AF_UNIX)
-    member.connect(socket_path)
-    member.sendall(b"GET %b HTTP/1.0\r\n\r\n" % page)
-    return b" 200 OK" in member.recv(4096)
+    try:
+        member.connect(socket_path)
+        member.sendall(b"GET %b HTTP/1.0\r\n\r\n" % page)
+        return b" 200 OK" in member.recv(4096)
+    finally:
+        member.close()
+
+
+def _becomes_ready(socket_path: bytes) -> bool:
+    """Asks a starting member again and again, so that `up --wait` need not wait for Docker's next check.
+
+    A shorter interval between the checks would cost CPU time for as long as the cluster runs, and
+    `start_interval` needs Docker 25.
+    """
+    deadline = time.monotonic() + _WAIT_SECONDS
+    while time.monotonic() < deadline:
+        try:
+            if _ask_member(socket_path, b"/readyz"):
+                return True
+        except OSError:
+            pass  # it does not listen yet; if that lasts, the last attempt reports it
+        time.sleep(_PAUSE_SECONDS)  # noqa: TID251 (this file cannot import miniraft)
+    return _ask_member(socket_path, b"/readyz")
 
 
 def _has_requested_size() -> bool:
@@ -35,7 +58,7 @@ def _is_healthy(check: str) -> bool:
     marker = socket_path + b".started"  # in /dev/shm, which each start of the container empties
     has_started = posix.access(marker, posix.F_OK)
     if check == "member":
-        is_healthy = _ask_member(socket_path, b"/livez" if has_started else b"/readyz")
+        is_healthy = _ask_member(socket_path, b"/livez") if has_started else _becomes_ready(socket_path)
     else:
         _socket.socket().connect(_VIEW_ADDRESS)
         is_healthy = has_started or _has_requested_size()

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -171,19 +172,41 @@ def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):
 def test_a_member_needs_a_leader_only_until_it_is_first_healthy(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
-    def check(name, status):
+    def check(name, *statuses):
         command = [sys.executable, "-IS", health.__file__, name]
-        with (
-            subprocess.Popen(command, env={"MINIRAFT_HEALTH_SOCKET": "health"}) as probe,
-            server.accept()[0] as peer,
-        ):
-            page = peer.recv(4096).split()[1]
-            peer.sendall(b"HTTP/1.1 %b\r\n\r\n" % status)
-        return page, probe.returncode
+        pages = []
+        with subprocess.Popen(command, env={"MINIRAFT_HEALTH_SOCKET": "health"}) as probe:
+            for status in statuses:
+                with server.accept()[0] as peer:
+                    pages.append(peer.recv(4096).split()[1])
+                    peer.sendall(b"HTTP/1.1 %b\r\n\r\n" % status)
+        return pages, probe.returncode
 
+    unavailable = b"503 Service Unavailable"
     with socket.create_server("health", family=socket.AF_UNIX) as server:
         server.settimeout(PATIENCE_SECONDS)
-        assert check("member", b"503 Service Unavailable") == (b"/readyz", 1)
-        assert check("member", b"200 OK") == (b"/readyz", 0)
-        assert check("member", b"200 OK") == (b"/livez", 0)
-        assert check("ready", b"200 OK") == (b"/readyz", 0)
+        assert check("member", unavailable, b"200 OK") == ([b"/readyz", b"/readyz"], 0)
+        assert check("member", b"200 OK") == ([b"/livez"], 0)
+        assert check("member", unavailable) == ([b"/livez"], 1)
+        assert check("ready", b"200 OK") == ([b"/readyz"], 0)
+        assert check("ready", unavailable) == ([b"/readyz"], 1)
+
+
+@pytest.mark.parametrize(("is_listening", "output"), [(True, "not ready"), (False, "no answer: refused")])
+def test_the_check_of_a_member_that_never_gets_ready_fails(tmp_path, monkeypatch, is_listening, output):
+    pauses = []
+
+    def ask(_socket_path, page):
+        assert page == b"/readyz"
+        if not is_listening:
+            raise ConnectionRefusedError(0, "refused")
+        return False
+
+    monkeypatch.setattr(health, "_ask_member", ask)
+    monkeypatch.setattr(health, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
+    monkeypatch.setenv("MINIRAFT_HEALTH_SOCKET", str(tmp_path / "health"))
+    monkeypatch.setattr(sys, "argv", ["miniraft-health", "member"])
+    with pytest.raises(SystemExit, match=output):
+        health.main()
+    assert sum(pauses) == pytest.approx(10, abs=0.2)
+    assert not (tmp_path / "health.started").exists()
