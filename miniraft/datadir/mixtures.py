@@ -4,7 +4,7 @@ A restore makes a whole directory, but people copy only its `db` into the old on
 one, or keep the old --wal-dir. A member that replayed the old log on the backup would repeat the deletion
 that was to be undone, and would run each transaction against data that it has never seen.
 
-Usually the log has another term at the keyspace's position, which `member/start/restore.py` checks at every
+Usually the log has another term at the keyspace's position, which `member/start/fit.py` checks at every
 start. This module has the cases in which the terms agree, or in which the files would seem to be damaged.
 Every restored keyspace begins at the same position, and stays there until a leader has been elected.
 """
@@ -22,7 +22,7 @@ from miniraft.member.membership.member_list import Cluster
 from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
 from miniraft.member.start.revision_bump import is_marked_by_force
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.store import Bucket
 

@@ -1,6 +1,7 @@
 """Finds backups and data directories inside zip, tar and compressed files, and inside directories.
 
-Only regular files are unpacked, into a private directory that the caller removes.
+Only regular files are unpacked, into a private directory that the caller removes. Most inputs are plain
+files, so the slow imports that only an archive needs are inside functions.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ import os
 import shlex
 from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
-from tempfile import TemporaryDirectory, gettempdir, mkdtemp
 from typing import IO, TYPE_CHECKING, cast
 
 from miniraft.common.progress import Progress
@@ -108,12 +108,16 @@ def taken(path: Path) -> Iterator[Path]:
     if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):
         yield path
         return
+    from tempfile import TemporaryDirectory
+
     with TemporaryDirectory(prefix="miniraft-", dir=scratch_directory()) as scratch:
         yield the_input(path, Path(scratch))
 
 
 def scratch_directory() -> Path:
     """Returns $TMPDIR, or else a directory for large files: /tmp is often in memory."""
+    from tempfile import gettempdir
+
     large = "/var/tmp"  # noqa: S108 (a private directory is made there)
     return Path(large if not os.environ.get("TMPDIR") and os.access(large, os.W_OK) else gettempdir())
 
@@ -128,6 +132,7 @@ def unpacked(path: Path, scratch: Path) -> Path:
     import tarfile
     import zipfile
     import zlib
+    from tempfile import mkdtemp
 
     path.stat()
     packer = packer_of(path) if path.is_file() else ""

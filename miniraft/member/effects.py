@@ -95,7 +95,7 @@ class Effects:
       transport has already stored durably in a separate file. Write and sync the snapshot record,
       swap the store, call `Member.snapshot_installed`, and only then continue with this and later
       `persist`s. If a crash interrupts this, the store is behind the log, which is repaired at the
-      next start (see `member/start/restore.py`). The member applies nothing in the meantime.
+      next start (see `member/start/fit.py`). The member applies nothing in the meantime.
     - `compacted_snapshot`: append this snapshot record to the log; once it is synced, the log on
       disk may be purged up to it.
     - `notes`: log these for the operator.

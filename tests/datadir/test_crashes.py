@@ -20,7 +20,7 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.set_aside import FormerData
 from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
-from miniraft.member.start.restore import check_fit
+from miniraft.member.start.fit import check_fit
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.log.log_building import METADATA

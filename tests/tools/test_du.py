@@ -10,7 +10,7 @@ import pytest
 
 from miniraft.client import Client, KeyValue, delete, prefix, put, rpcs
 from miniraft.client import messages as pb
-from miniraft.etcd_files.snapshot.contents import open_contents
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.pb import kv_pb2
 from miniraft.storage.keyspace.encoding import is_tombstone
 from miniraft.tools.du import totals

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from miniraft.datadir.keyspace.uncommitted import merge
 from miniraft.etcd_files.bolt.pages import LEAF_ELEMENT
 from miniraft.etcd_files.bolt.writer import packed, pages_needed
-from miniraft.etcd_files.snapshot.contents import StoreContents
+from miniraft.etcd_files.snapshot.store_contents import StoreContents
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -30,7 +30,8 @@ from miniraft.datadir.disk import FILE_MODE
 from miniraft.etcd_files.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.etcd_files.bolt.writer import write_database
 from miniraft.etcd_files.snapshot.changed_store import ChangedStoreContents
-from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
+from miniraft.etcd_files.snapshot.contents import SnapshotError
+from miniraft.etcd_files.snapshot.store_contents import StoreContents
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:

@@ -10,8 +10,12 @@ from miniraft.etcd_files.snapshot.contents import (
     check_revisions,
 )
 from miniraft.member.position import APPLIED_INDEX_KEY
-from miniraft.storage.keyspace.encoding import main_of, revision_key
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import (
+    FINISHED_COMPACTION_KEY,
+    SCHEDULED_COMPACTION_KEY,
+    main_of,
+    revision_key,
+)
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ import json
 import sys
 from pathlib import Path
 
-from miniraft.etcd_files.snapshot.contents import open_contents
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.pb.kv_pb2 import KeyValue
 
 _CANDIDATES = 1000  # at each end of the history; most may be replaced or deleted later in the file

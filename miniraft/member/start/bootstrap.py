@@ -36,7 +36,7 @@ from miniraft.member.membership.member_list import (
     write_member,
 )
 from miniraft.member.position import FIRST_TERM, load_position, store_config, store_position
-from miniraft.member.start.restore import check_fit
+from miniraft.member.start.fit import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.quorum import majority

@@ -21,9 +21,7 @@ from miniraft.server.config.remedies import remedy
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
 from miniraft.server.config.values import is_socket
-from miniraft.server.network.names import describe_unresolved, wait_for_match
 from miniraft.server.reporting.log import LEVELS, LogEvent
-from miniraft.server.tls.context import check_limits
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -243,6 +241,8 @@ def _check_limits(config: ServerConfig, warnings: Warnings) -> None:
 
 def _check_tls_limits(config: ServerConfig) -> None:
     """Checks TLS versions and cipher suites, and that only one rule for certificate names is set."""
+    from miniraft.server.tls.context import check_limits  # slow to import, and a restore needs no TLS
+
     try:
         check_limits(config.tls_limits)
     except ValueError as error:
@@ -474,6 +474,10 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
     written, advertised = set(members[config.name]), set(config.initial_advertise_peer_urls)
     if config.initial_cluster_state == "existing":
         return members  # as in etcd: the running cluster has the URLs already
+    if written == advertised:
+        return members  # without the import below, which would take a tenth of the time of a small restore
+    from miniraft.server.network.names import describe_unresolved, wait_for_match
+
     match = wait_for_match(written, [advertised])
     if match.position is not None:
         return members

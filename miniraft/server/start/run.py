@@ -27,7 +27,8 @@ from miniraft.member.identity.remedies import add_again
 from miniraft.member.membership.member_list import voters_of
 from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.start.bootstrap import BootstrapError
-from miniraft.member.start.restore import RestoreError, restore_member
+from miniraft.member.start.fit import RestoreError
+from miniraft.member.start.restore import restore_member
 from miniraft.pb import peer_pb2
 from miniraft.raft.state import InvariantViolation
 from miniraft.server.bridge import run

@@ -16,7 +16,7 @@ from miniraft.member.effects import Persist
 from miniraft.member.identity.ids import forced_identity
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import NOTHING, BootstrapError, seed_store, write_new_cluster
-from miniraft.member.start.restore import needs_received_snapshot
+from miniraft.member.start.fit import needs_received_snapshot
 from miniraft.member.start.revision_bump import mark_for_bump
 from miniraft.raft.log import commit_at_start
 from miniraft.sim.cluster.disk import SimDisk

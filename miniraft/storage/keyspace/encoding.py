@@ -9,16 +9,21 @@ The value is a serialized KeyValue, with the fields in ascending order and witho
 from __future__ import annotations
 
 import struct
-from functools import lru_cache
+from functools import cache, lru_cache
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
 from miniraft.common.wire import UNSIGNED, repeated, varint, varints
-from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.pb.rpc_pb2 import RangeResponse
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+
+    from miniraft.pb.kv_pb2 import KeyValue
+    from miniraft.pb.rpc_pb2 import RangeResponse
+
+# In the bucket `meta`: the revisions of the last compaction that has begun, and of the last that has ended.
+SCHEDULED_COMPACTION_KEY = b"scheduledCompactRev"
+FINISHED_COMPACTION_KEY = b"finishedCompactRev"
 
 _KEY_TAG: Final = b"\x0a"
 _KVS_TAG: Final = b"\x12"  # of RangeResponse.kvs
@@ -74,9 +79,24 @@ def with_leases(pairs: list[bytes], leases: Iterable[int | None]) -> list[bytes]
     return [pair + _lease_field(lease) if lease else pair for pair, lease in zip(pairs, leases, strict=True)]
 
 
+# Importing protobuf would take a fifth of the time of `etcdutl-py snapshot status`, which seldom needs it.
+@cache
+def _pair_class() -> type[KeyValue]:
+    from miniraft.pb.kv_pb2 import KeyValue
+
+    return KeyValue
+
+
+@cache
+def _list_class() -> type[RangeResponse]:
+    from miniraft.pb.rpc_pb2 import RangeResponse
+
+    return RangeResponse
+
+
 def decode_pairs(pairs: Sequence[bytes]) -> list[KeyValue]:
     """Decodes many pairs. As the parts of one message, they take half the time."""
-    return RangeResponse.FromString(repeated(_KVS_TAG, pairs)).kvs[:]
+    return _list_class().FromString(repeated(_KVS_TAG, pairs)).kvs[:]
 
 
 def encode_tombstone(key: bytes) -> bytes:
@@ -88,7 +108,7 @@ def key_of(pair: bytes) -> bytes:
     """Returns the key of a serialized pair. It is the first field, so the rest is usually not decoded."""
     if pair[:1] == _KEY_TAG and len(pair) > 1 and pair[1] < _ONE_BYTE_LENGTH:
         return pair[2 : 2 + pair[1]]
-    return KeyValue.FromString(pair).key
+    return _pair_class().FromString(pair).key
 
 
 def keys_of(pairs: Iterable[bytes]) -> list[bytes]:

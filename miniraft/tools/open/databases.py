@@ -25,10 +25,10 @@ from miniraft.etcd_files.snapshot.contents import (
     BoltContents,
     SnapshotError,
     format_of,
-    open_contents,
     value_of,
 )
 from miniraft.etcd_files.snapshot.importing import Import
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, check_storage_version
 from miniraft.member.membership.member_list import decode_member
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY

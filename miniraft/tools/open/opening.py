@@ -20,8 +20,7 @@ from miniraft.member.apply import ApplyError
 from miniraft.member.proposals import request_id_of
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import EntryKind
-from miniraft.storage.keyspace.encoding import main_of
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY, main_of
 from miniraft.tools.open import description, verdict
 from miniraft.tools.open.continuity import Backup, Continuity, MisfitError, NoBeginningError
 from miniraft.tools.open.databases import SLOW_BYTES, open_database

@@ -17,8 +17,8 @@ from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.membership.member_list import Cluster
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.storage.keyspace.encoding import revision_key
-from miniraft.storage.keyspace.keyspace import SCHEDULED_COMPACTION_KEY, Keyspace
+from miniraft.storage.keyspace.encoding import SCHEDULED_COMPACTION_KEY, revision_key
+from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.keyspace.results import OperationCounters
 from miniraft.storage.leases import Lessor
 from miniraft.storage.steps import run

@@ -12,8 +12,7 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.position import FIRST_TERM, store_position
 from miniraft.pb.lease_pb2 import Lease
 from miniraft.pb.rpc_pb2 import CompactionRequest, RangeRequest
-from miniraft.storage.keyspace.encoding import revision_key
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY, revision_key
 from miniraft.storage.store import Bucket
 from miniraft.tools.replay import WORDS
 from miniraft.tools.rescue import RescueError

@@ -185,8 +185,8 @@ def run(
 
     Blocks. Raises RescueError, OSError. `release` is the etcd that wrote the logs, if known.
     """
-    from miniraft.etcd_files.snapshot.contents import StoreContents
     from miniraft.etcd_files.snapshot.export import write_snapshot
+    from miniraft.etcd_files.snapshot.store_contents import StoreContents
     from miniraft.tools.rescue.building import rescue
 
     with (

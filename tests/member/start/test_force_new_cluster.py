@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.member.commands import RequestKind
 from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
-from miniraft.member.start.restore import RestoreError
+from miniraft.member.start.fit import RestoreError
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata

@@ -5,13 +5,13 @@ from hypothesis import strategies as st
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import (
+    SCHEDULED_COMPACTION_KEY,
     encode_pair,
     is_tombstone,
     main_of,
     revision_keys,
     tombstone_key,
 )
-from miniraft.storage.keyspace.keyspace import SCHEDULED_COMPACTION_KEY
 from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 

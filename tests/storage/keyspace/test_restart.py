@@ -1,7 +1,7 @@
 import pytest
 
-from miniraft.storage.keyspace.encoding import revision_key
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY, Keyspace
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY, revision_key
+from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.keyspace.helpers import compact, delete, get, keys_by_lease, new_keyspace, put, read

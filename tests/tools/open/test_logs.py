@@ -8,8 +8,8 @@ import pytest
 from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.etcd_files import FilesError
-from miniraft.etcd_files.snapshot.contents import StoreContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
+from miniraft.etcd_files.snapshot.store_contents import StoreContents
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import store_position
 from miniraft.member.proposals import encode_proposal

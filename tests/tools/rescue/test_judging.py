@@ -21,8 +21,7 @@ from miniraft.pb.rpc_pb2 import (
     TxnRequest,
 )
 from miniraft.raft.entry import Entry, EntryKind
-from miniraft.storage.keyspace.encoding import revision_key
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, revision_key
 from miniraft.storage.store import Bucket
 from miniraft.tools.rescue.advice import steps
 from miniraft.tools.rescue.building import rescue

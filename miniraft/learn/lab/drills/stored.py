@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from google.protobuf.message import DecodeError
 
 from miniraft.etcd_files.bolt.pages import BoltError
-from miniraft.etcd_files.snapshot.contents import SnapshotError, compact_revision, open_contents
+from miniraft.etcd_files.snapshot.contents import SnapshotError, compact_revision
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.pb.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:

@@ -21,8 +21,7 @@ from miniraft.etcd_files.salvage.pages import Node, pages_of
 from miniraft.etcd_files.snapshot.contents import BUCKETS
 from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, check_storage_version
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
-from miniraft.storage.keyspace.encoding import main_of
-from miniraft.storage.keyspace.keyspace import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY, main_of
 from miniraft.storage.log.records import SECTOR_BYTES
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 from miniraft.tools.rescue.evidence import END, Database, State, first_place, overlaps, revision_at, span_with

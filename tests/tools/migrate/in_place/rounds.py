@@ -20,7 +20,7 @@ from random import Random
 
 import grpc
 
-from miniraft.etcd_files.snapshot.contents import open_contents
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.etcd_files.snapshot.status import snapshot_status
 from miniraft.pb import rpc_pb2 as pb
 from tests.support.environment import clean_environment

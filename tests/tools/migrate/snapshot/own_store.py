@@ -1,8 +1,8 @@
 """Builds a populated miniraft store without a server."""
 
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.etcd_files.snapshot.contents import StoreContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
+from miniraft.etcd_files.snapshot.store_contents import StoreContents
 from miniraft.member.position import store_position
 from miniraft.member.start.bootstrap import new_cluster, seed_store
 from miniraft.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest

@@ -187,18 +187,32 @@ def test_export_names_the_quota_that_etcd_needs_if_the_default_is_too_small(data
     assert f"100% of its default quota. Start etcd with --quota-backend-bytes={2 * size_bytes} " in err
 
 
-@pytest.mark.real_time
-def test_status_imports_neither_the_member_nor_the_client(tmp_path):
-    """Scripts check each backup with it, and imports are most of its run time."""
+def modules_loaded_by(*words):
     script = (
         "import io, sys; from miniraft.cli.console import Console;"
         "from miniraft.tools.migrate.etcdutl.commands import run;"
         "assert not run(sys.argv[1:], Console(*(io.BytesIO() for _ in '012'), {})); print(*sys.modules)"
     )
-    command = [sys.executable, "-c", script, "snapshot", "status", exported_snapshot(tmp_path)]
-    loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+    command = [sys.executable, "-c", script, *words]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+
+
+@pytest.mark.real_time
+def test_status_imports_neither_the_member_nor_the_client(tmp_path):
+    """Scripts check each backup with it, and imports are most of its run time."""
+    loaded = modules_loaded_by("snapshot", "status", exported_snapshot(tmp_path))
     assert "miniraft.etcd_files.snapshot.status" in loaded
     assert {"asyncio", "miniraft.client", "miniraft.member.member", "miniraft.server"}.isdisjoint(loaded)
+    assert {"dataclasses", "lmdb", "miniraft.pb", "miniraft.storage.keyspace.keyspace"}.isdisjoint(loaded)
+
+
+@pytest.mark.real_time
+def test_restore_imports_nothing_that_only_a_running_member_needs(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
+    loaded = modules_loaded_by("snapshot", "restore", snapshot, "--data-dir", tmp_path / "restored")
+    assert "miniraft.tools.migrate.restore" in loaded
+    assert {"asyncio", "ssl"}.isdisjoint(loaded)
+    assert {"miniraft.member.member", "miniraft.storage.keyspace.keyspace"}.isdisjoint(loaded)
 
 
 def test_status_checks_the_hash(tmp_path):

@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from miniraft.etcd_files.snapshot.contents import BoltContents
-from miniraft.etcd_files.snapshot.status import hash_kv
+from miniraft.etcd_files.snapshot.keyspace_hash import hash_kv
 from miniraft.storage.keyspace.encoding import encode_pair, revision_key
 from miniraft.storage.keyspace.keyspace import Keyspace
 from tests.etcd_files.bolt.bolt_file import bolt_file

@@ -15,8 +15,9 @@ from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.identity import read_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.etcd_files.bolt.pages import BoltError
-from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
+from miniraft.etcd_files.snapshot.contents import SnapshotError
 from miniraft.etcd_files.snapshot.status import snapshot_status
+from miniraft.etcd_files.snapshot.store_contents import StoreContents
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
 from miniraft.pb.kv_pb2 import KeyValue

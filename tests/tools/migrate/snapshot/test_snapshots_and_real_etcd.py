@@ -11,7 +11,8 @@ import pytest
 
 from miniraft.common.revision_clock import revision_at
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.etcd_files.snapshot.contents import BoltContents, open_contents, value_of
+from miniraft.etcd_files.snapshot.contents import BoltContents, value_of
+from miniraft.etcd_files.snapshot.opening import open_contents
 from miniraft.member.membership.member_list import decode_member
 from miniraft.storage.store import Bucket
 from tests.support.etcdctl import last_error, with_key_count
