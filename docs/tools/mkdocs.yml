@@ -67,8 +67,7 @@ nav:
       - Differences from etcd: reference/differences.md
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
-      - Details of doctor: reference/doctor.md
-      - Latency, discovery and the gateway: reference/networking.md
+     - Latency, discovery and the gateway: reference/networking.md
       - The container image: reference/image.md
       - HAProxy: reference/haproxy.md
       - Changelog: changelog.md

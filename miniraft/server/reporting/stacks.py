@@ -3,6 +3,9 @@
 It takes two handlers. That of `faulthandler` is written in C, so it prints the threads even if the event loop
 is blocked. It then passes the signal on to ours, which Python runs as soon as the main thread can be
 interrupted.
+
+If the member's main thread is in a call that cannot be interrupted, such as a read from a disk that hangs, it
+prints only the threads, and exits once that call has returned. An embedded member ignores the signal.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The result of an examination."""
+"""The result of an examination.
+
+Commands within `advice` are in backticks. In JSON, every command begins with all the `ETCDCTL_*` variables
+that it needs. In the text report, a command names its endpoints, but may rely on other variables that you
+have already set.
+"""
 
 from __future__ import annotations
 

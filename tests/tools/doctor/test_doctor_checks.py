@@ -635,7 +635,7 @@ def test_every_findings_advice_is_followed_on_the_real_etcd():
     tests = [value for module in (test_doctor, incidents) for value in vars(module).values()]
     followed = {name for test in tests if inspect.isfunction(test) for name in getattr(test, "follows", ())}
     assert names == followed, "write a test with @follows that runs on etcd"
-    page = (Path(__file__).parents[3] / "docs/reference/doctor.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/operating/doctor.md").read_text()
     assert {name for name in names if f"`{name}`" not in page} == set()
 
 
