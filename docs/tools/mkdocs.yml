@@ -67,9 +67,8 @@ nav:
       - Differences from etcd: reference/differences.md
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
-     - Latency, discovery and the gateway: reference/networking.md
+     - Latency, discovery and load balancers: reference/networking.md
       - The container image: reference/image.md
-      - HAProxy: reference/haproxy.md
       - Changelog: changelog.md
       - Performance benchmarks: reference/measurements.md
       - Client API: reference/client.md

@@ -72,7 +72,7 @@ def haproxy_balancer(port, members, certificates=None):
 
 def haproxy_of_the_manual(port, members):
     """Returns the manual's configuration, in TCP mode. `members` has each name's client and metrics port."""
-    page = (Path(__file__).parents[2] / "docs/reference/haproxy.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/networking.md").read_text()
     (config,) = [block.text for block in blocks(page) if block.title == "haproxy.cfg"]
     for name, (client_port, metrics_port) in members.items():
         ours = f"server {name} 127.0.0.1:{client_port} port {metrics_port}"
