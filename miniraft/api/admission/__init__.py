@@ -32,4 +32,7 @@ What a client sees of this:
 - Urgent calls do not queue behind others, even on the same connection: lease renewals and revocations,
   compaction, status, alarms, membership changes, `move-leader`, health checks and `/metrics`.
 - A request that is still queued when its deadline passes or its client disconnects is dropped unexecuted.
+
+Long lists of many clients share the CPU, so they can all time out, as in etcd. Such clients have to list in
+pages, send fewer at once, or allow more time.
 """

@@ -18,6 +18,9 @@ over twice as much. A stream ends with the same error as a request.
 
 Each request counts 4 KiB more than its size, and its decoded copy does not count. A bound below four times
 the largest message, usually 8 MiB, is raised to that.
+
+With the default bound, a connection that is alone can hold 455 MiB. Open watches and calls that wait for a
+lock or an election do not count.
 """
 
 from __future__ import annotations

@@ -26,6 +26,9 @@ MiB. Clients that do not read can delay large reads by 10 seconds for every 224 
 A write that returns keys (`prev_kv`, or a range in a transaction) waits before it changes anything. A watch
 that has to wait falls behind, and catches up later without missing an event. A read of an old revision fails
 if that revision is compacted while the read waits.
+
+A request waits for memory until its deadline. If a client reads too slowly and is cut off, it gets
+`UNAVAILABLE` or `unexpected EOF` over gRPC, and a broken connection or stream over JSON.
 """
 
 from __future__ import annotations

@@ -14,6 +14,9 @@
 Each backup needs a process, so a member creates at most two at a time. It sends at most four, and four more
 on `--listen-client-http-urls`. Further backups wait. While any are waiting, the member ends a backup whose
 client has read nothing for 10 seconds.
+
+If somebody compacts with `--physical` or defragments during a backup, the database file can grow by up to
+about its own size.
 """
 
 from __future__ import annotations
