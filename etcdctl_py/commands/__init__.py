@@ -42,4 +42,9 @@ The manual lists the main differences from etcdctl and etcdutl. These are the sm
 - In two cases the tools try TLS first, and fall back to plaintext if the server does not speak TLS: for
   `unix://` with certificates, and for `--insecure-skip-tls-verify` without a scheme or certificates. Over a
   Unix socket the certificate must be for `localhost`, not for the name of the socket's file.
+- Where etcdctl 3.6 changed an output that scripts parse, that of 3.5 is kept. That concerns the columns of
+  `endpoint status` and `endpoint hashkv`; `endpoint status -w fields` has only `DBSizeInUse` and
+  `DBSizeQuota` of the newer fields. Ids are decimal despite `--hex`, with `-w fields` and in the JSON of
+  `member add`, `remove`, `update` and `promote`. `member list -w json --hex` has `clientURLS`, beside 3.7's
+  `clientURLs` and `isLearner`.
 """

@@ -22,6 +22,11 @@ votes as if it had none, but still names it to clients and forwards their reques
 if they are turned off, because a higher term would depose the leader. This is safe: a pre-vote changes
 neither term nor vote. The doubt ends with the leader's next message. The member forgets the leader instead
 when it gives way, when its term ends, or after an election timeout of silence.
+
+Taking closed connections as the sign of a leader's death has a price. If a live leader's connections to a
+majority of the voters are reset at once, for example by a restarted tunnel, it can be replaced; etcd only
+reconnects. And a gRPC proxy between the members keeps its connections open, so behind one a failover takes
+the full timeout.
 """
 
 from __future__ import annotations

@@ -29,4 +29,10 @@ The manual lists the main differences from etcd that a client may notice. These 
 - A new connection has 20 s for its TLS handshake, and 30 s for the headers of an HTTP/1 request. etcd waits
   five minutes for them.
 - An HTTP/1 request is rejected if only some of its header lines end with a bare line feed.
+- These requests are refused: a put that keeps the value or lease of a key that its own transaction has
+  deleted, a `RangeStream` with a sort target, an unknown alarm action, and a lease request with a certificate
+  that names no user.
+- A JSON read or watch with a misspelt field is refused, and so is a put with a `ttl` and no lease. etcd
+  ignores those fields.
+- `downgrade cancel` has nothing to cancel and succeeds, as in etcd since 3.6.
 """

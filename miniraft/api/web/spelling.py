@@ -5,6 +5,11 @@ into an unconditional one, and an ignored `lease_id` makes a key permanent. So a
 closely resembles a known one, and if ignoring it would make a difference. So is a transaction's field of any
 name that holds comparisons, because people take names such as `if` and `cmp` from client libraries, and a
 put's `ttl` without a lease, which people know from etcd's v2 API.
+
+A request that is checked may have up to 100 different unknown fields.
+
+A misspelt field is still ignored if its value is empty, or if the request has the same value under the right
+name. The field `prev_key`, which Perl's client sends in a watch, is ignored too.
 """
 
 from __future__ import annotations

@@ -26,4 +26,6 @@ The manual lists the main differences from etcd that an operator may notice. The
   instead. miniraft does so only if the advertised URLs are not set, and only with an IPv4 address.
 - An empty `--host-whitelist`, or an empty list of allowed names, restricts nothing. In etcd it allows only an
   empty name.
+- Of the flags that etcd has removed, only `--proxy=on` is refused, and v2's `--discovery` at a member's first
+  start.
 """
