@@ -1,4 +1,8 @@
-"""Finds the prefixes under which Kubernetes's API servers keep their keys."""
+"""Finds the prefixes under which Kubernetes's API servers keep their keys.
+
+`history` and `revert` look at the first 50 entries below `/`, and at a `registry/` in each. On OpenShift,
+they take a namespace's objects from both `/kubernetes.io/` and `/openshift.io/`.
+"""
 
 from __future__ import annotations
 

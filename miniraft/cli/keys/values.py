@@ -1,6 +1,9 @@
 """Shows stored values to a person: in a few words, and as the difference between two. Does no I/O.
 
 Whatever a key or value contains, the results are printable lines. Values of Secrets are hidden by default.
+
+`--diff` shows field names for metadata and for custom resources, in JSON or CBOR. It shows other fields by
+their protobuf numbers: `2.3.2.2.nginx.2: "nginx:1.26"` is a container's image. `managedFields` is left out.
 """
 
 from __future__ import annotations

@@ -1,4 +1,19 @@
-"""The changes that a cluster still has: a watch from its oldest revision, which ends at the present."""
+"""The changes that a cluster still has: a watch from its oldest revision, which ends at the present.
+
+etcd has these limits:
+
+- On a large and busy cluster, give `history` a `--rev`. etcd reads its whole history to answer, and is slow
+  to send very many small changes.
+- Use a member as the endpoint, not etcd's gRPC proxy. The proxy does not report where a history ends, so
+  `history` and `revert` may fail after a few seconds.
+- Before 3.4.34 and 3.5.16, etcd forgets a deletion that happened exactly at the compacted revision. `history`
+  then does not list that deletion.
+- Before 3.4.31 and 3.5.13, `history` can end early while more than 500 other watches on that member are
+  behind.
+
+The last two limits do not affect `revert`, which compares the keys at two revisions instead of reading their
+changes.
+"""
 
 from __future__ import annotations
 

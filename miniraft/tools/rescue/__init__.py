@@ -31,6 +31,11 @@ Where the files disagree or have gaps, these rules apply:
 - A write that must have succeeded, and is not in the database, shows that the disk has lost synced pages. But
   a write with a lease, a complex condition or a user other than root may have been refused, so its absence
   proves nothing.
+
+On a disk that loses synced pages, `rescue` can miss two kinds of loss. If the last writes are lost, the
+database may look intact, and it can take a complete WAL or another member to show the loss. And if there is
+no WAL, and the database's last two commits are both corrupt, keys that were last written before the last
+compaction may be missing without being reported.
 """
 
 

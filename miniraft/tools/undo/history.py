@@ -1,4 +1,8 @@
-"""`history`: lists the changes that are not yet compacted, and prints how to undo the last deletion."""
+"""`history`: lists the changes that are not yet compacted, and prints how to undo the last deletion.
+
+If a script has deleted keys one by one, `history` also prints a command that undoes the whole series. Two
+deletions belong to the same series only if at most 1,000 revisions lie between them.
+"""
 
 from __future__ import annotations
 
