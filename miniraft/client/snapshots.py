@@ -4,6 +4,10 @@ A member of etcd sends whatever data it has, even if it has been cut off from it
 member that has answered a linearizable read has applied every write that was acknowledged before that read.
 So the client reads first, and then asks the same member for the snapshot. A member of miniraft also checks
 this itself, unless a header asks for its data as it is.
+
+A learner, and a member under a CORRUPT alarm, answer no linearizable read. `etcdctl-py` saves them without
+`--consistency=s`, but with a warning that the snapshot may lack recent writes, and only to a new file. A
+miniraft member still refuses if it is not current.
 """
 
 from __future__ import annotations

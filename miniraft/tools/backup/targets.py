@@ -1,4 +1,16 @@
-"""Where backups are kept: a directory, or an S3 bucket. All methods raise CommandError."""
+"""Where backups are kept: a directory, or an S3 bucket. All methods raise CommandError.
+
+Some stores want the bucket in the host name instead of the path. For those, add this to the AWS config file,
+which is `~/.aws/config` unless `AWS_CONFIG_FILE` names another:
+
+    [default]
+    s3 =
+        addressing_style = virtual
+
+Several stores refuse the checksums that boto3 adds to an upload by default. `backup` therefore sends them
+only to Amazon; the download verifies the upload either way. If your store demands a checksum, as a bucket
+with Object Lock may, set `AWS_REQUEST_CHECKSUM_CALCULATION=when_supported`.
+"""
 
 from __future__ import annotations
 
