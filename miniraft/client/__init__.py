@@ -48,6 +48,9 @@ While a load balancer keeps sending requests to a member that hangs, each such a
 seconds, and a read a third of its timeout. A short-lived token can expire during every such wait, so that a
 watch never resumes. If a proxy or a member resets the HTTP/2 stream of a write, the client raises
 `OutcomeUnknownError`, unless the write is safe to repeat. A proxy that only forwards TCP resets no streams.
+
+If authentication is enabled while a client with a password is running, the client logs in by itself, and acts
+as that user from about three seconds later.
 """
 
 from typing import TYPE_CHECKING

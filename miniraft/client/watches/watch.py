@@ -1,4 +1,8 @@
-"""Watches that resume after failures and deliver every change exactly once, in order."""
+"""Watches that resume after failures and deliver every change exactly once, in order.
+
+While a program waits on an idle watch, the watch keeps up with the cluster's revision, at most about 10 s
+behind, so compacting older revisions does not end it. An unread watch does not advance.
+"""
 
 from __future__ import annotations
 
