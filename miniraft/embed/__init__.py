@@ -11,6 +11,8 @@ The program's processes run `etcd.py` and `supervisor.py`, or only `visitor.py`;
 No process is in charge: they coordinate by file locks, which end with their holder. The settings are stored
 in the directory, so even a worker of an earlier deployment restarts the member with the newest ones. The
 member heals as with --self-heal. The agreed member list is not stored, so the keyspace stays the program's.
+
+A forked child inherits none of the member's locks or ports. Its first request makes it a user of the member.
 """
 
 from miniraft.embed.directory import EmbedError

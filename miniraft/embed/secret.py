@@ -1,6 +1,8 @@
 """The secret that the instances share: the private key of their CA, in hexadecimal.
 
 Each instance issues its own certificate with it. The secret itself stays in the program's memory.
+
+A certificate is valid from 1970 until a century from now, to tolerate clock skew.
 """
 
 from __future__ import annotations

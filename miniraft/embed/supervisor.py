@@ -17,6 +17,12 @@ A mistake in a deployment does not take the running workers down:
 
 If the new process has a newer release, the running workers leave restarts of the member to it. If an old
 worker starts after that, the member runs the old release again, until the last such worker has ended.
+
+The old release may be unable to open the data once the new one has upgraded it.
+
+If the instance's own host name in `members` changes, the new process checks only that the name resolves. With
+`listen`, it does not check its own address at all. So a typo that names another machine raises no error, and
+the other instances then refuse this member's certificate.
 """
 
 from __future__ import annotations
