@@ -1,4 +1,8 @@
-"""Command lines for a user to paste: installing a package, and quoting for the shells of Windows."""
+"""Command lines for a user to paste: installing a package, and quoting for the shells of Windows.
+
+On Windows, printed commands work in `cmd.exe` and PowerShell. Where their quoting differs, as for `$`, the
+line ends with `# in PowerShell 7.3 or later`.
+"""
 
 from __future__ import annotations
 

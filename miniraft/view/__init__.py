@@ -39,4 +39,8 @@ cluster.
 In another Compose file, --compose makes the page show `docker compose` commands. For these to work, each
 member's service must have the member's name, and the view's service must be named `view`. The variables
 `MINIRAFT_LINK_*` and the volume `web-ui` in miniraft's docker-compose.yml keep the link.
+
+Where the view sees the keys of the last log entries and the key browser is on, each member also shows the key
+that was put last, by any client, with the beginning of its own copy of the value. For this, the page reads
+that key from every member. It stops following other clients while they put several different keys a second.
 """

@@ -2,6 +2,10 @@
 
 `miniraft cluster env` sets $MINIRAFT_CLUSTER ("the variable"), which may stay in a shell after that cluster
 has stopped.
+
+Suppose that another one runs in `cluster-data` below the current directory. Then `eval "$(miniraft cluster
+env)"` points the terminal at the running cluster. Until the user does that, `miniraft cluster restore` asks
+for `--data-dir`, so that it does not replace the data of the wrong one.
 """
 
 from __future__ import annotations

@@ -4,6 +4,12 @@
 
 The page takes the secret from its own address, and stores it nowhere: a cookie would also be sent to the
 servers on all other ports. A server that has a `LinkFile` keeps its secret from one start to the next.
+
+On `127.0.0.1` and `localhost`, an open page makes the server prove that it knows the secret before it
+reconnects.
+
+If the output is redirected to a file, that file is made private before the link is written. If the output is
+a pipe, it does not get the secret.
 """
 
 from __future__ import annotations
