@@ -1,4 +1,8 @@
-"""Reloads a listener's TLS context when its certificate files change, as etcd does."""
+"""Reloads a listener's TLS context when its certificate files change, as etcd does.
+
+A member that cannot read a new file says so in its log, keeps its old certificate, and tries again every
+second. After a reload, it gives the same warnings about the certificate as at a start.
+"""
 
 from __future__ import annotations
 
