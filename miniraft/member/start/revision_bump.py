@@ -17,6 +17,10 @@ leader first takes a term from the clock too.
 
 A forced start bumps nothing if the member was already the only one, unless a peer has told it that its data
 directory is stale.
+
+The revision grows by 100,000 for each second since the beginning of 2025, and stays below 10^14. The term has
+eight digits or more. The leader ignores a clock that gives a number below the backup's revision, or that
+shows a year after 2053. It then adds at least a billion to the revision, and logs a warning.
 """
 
 from __future__ import annotations
