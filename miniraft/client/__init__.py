@@ -51,6 +51,10 @@ watch never resumes. If a proxy or a member resets the HTTP/2 stream of a write,
 
 If authentication is enabled while a client with a password is running, the client logs in by itself, and acts
 as that user from about three seconds later.
+
+A forked child process never renews or releases what belongs to its parent. It can still use its parent's
+`lock.held` as a condition. After a fork, the watches and mirrors of a `Client` continue in both processes,
+and the child's mirror reloads its keys at its first lookup.
 """
 
 from typing import TYPE_CHECKING

@@ -1,4 +1,8 @@
-"""Finds a Python to run the member with. The program itself may run in uWSGI, or be frozen."""
+"""Finds a Python to run the member with. The program itself may run in uWSGI, or be frozen.
+
+The member uses the program's interpreter. A frozen program has none: first call
+`multiprocessing.set_executable("/path/to/python")` with one that has miniraft installed.
+"""
 
 from __future__ import annotations
 
