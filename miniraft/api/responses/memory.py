@@ -29,6 +29,12 @@ if that revision is compacted while the read waits.
 
 A request waits for memory until its deadline. If a client reads too slowly and is cut off, it gets
 `UNAVAILABLE` or `unexpected EOF` over gRPC, and a broken connection or stream over JSON.
+
+For --max-response-bytes, the member estimates a response's size, and may err on the high side. If a
+transaction reads its own puts and so exceeds the limit, it is applied, and the client gets `UNKNOWN` with
+`the write was applied, but its response is too large`.
+
+As JSON, a response takes a third more memory. The response to a transaction or a delete takes twice its size.
 """
 
 from __future__ import annotations

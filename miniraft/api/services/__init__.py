@@ -35,4 +35,8 @@ The manual lists the main differences from etcd that a client may notice. These 
 - A JSON read or watch with a misspelt field is refused, and so is a put with a `ttl` and no lease. etcd
   ignores those fields.
 - `downgrade cancel` has nothing to cancel and succeeds, as in etcd since 3.6.
+- A learner refuses a write with the status code of etcd 3.6 and 3.7. etcdctl 3.5 retries at another endpoint
+  only for the code of its own version, so it fails some writes if one of its endpoints is a miniraft learner.
+- A comparison may have the text `0` in `value` to compare a version or a revision with 0, as some libraries
+  send it. Any other operand that does not belong to the target is refused.
 """
