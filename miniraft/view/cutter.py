@@ -3,6 +3,9 @@
 A member forgets the partition when it stops, but the members on the other side keep dropping its messages. A
 running `miniraft view` or `miniraft cluster` also tells a restarted member about the partition again. So two
 groups can reach each other only briefly, and only if members on both sides restart at the same time.
+
+If the user logs in with a password, `heal` cannot reach a member that has no quorum. It names that member,
+which then has to be restarted.
 """
 
 from __future__ import annotations
