@@ -17,6 +17,4 @@ from `/proc`. Where it lacks one of them, as on macOS or in a sandbox, that metr
 
 In `etcd_server_request_duration_seconds`, `success` is false for every error that the client gets; etcd
 counts a write that fails when it is applied as a success.
-
-Unlike in etcd, every error that a client gets counts as a failure in `etcd_server_request_duration_seconds`.
 """

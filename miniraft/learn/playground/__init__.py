@@ -14,7 +14,7 @@ The controls of the page:
 - "Hold requests for votes" holds them until they are released together. With the leader paused, the vote
   splits: the term has no leader, and new timers decide the next.
 
-A link replays a run. The replay starts a second before your first action, and reports at the end whether it
+A link replays a run. The replay starts a second before the first action, and reports at the end whether it
 was exact. On another miniraft version it may not be.
 
 A link holds at most an hour, 2,000 actions and 32,000 characters. Rewinding replays from the start, so it is

@@ -3,9 +3,6 @@
 With `podManagementPolicy: Parallel`, Kubernetes replaces the pods from the last to the first, and looks only
 at those that it has replaced already. So it stops a member while an earlier one is down, which may take away
 the majority. And it waits without end for a new pod that needs the earlier ones, if those cannot start.
-
-If the pod that is down cannot start with the old values, the waiting member deletes that pod, so that it
-starts again with the new values.
 """
 
 from __future__ import annotations
