@@ -1,4 +1,4 @@
-"""Whose requests are refused when memory is short, at the exact bounds of docs/reference/limits.md."""
+"""Whose requests are refused when memory is short, at the exact bounds of `api/admission/memory.py`."""
 
 import weakref
 

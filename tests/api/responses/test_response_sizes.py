@@ -1,4 +1,4 @@
-"""Which responses wait and which clients are cut off, at the exact bounds of docs/reference/limits.md."""
+"""Which responses wait and which clients are cut off, at the bounds of `api/responses/memory.py`."""
 
 from unittest.mock import Mock
 
