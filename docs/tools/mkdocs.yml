@@ -67,7 +67,7 @@ nav:
       - Differences from etcd: reference/differences.md
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
-     - Latency, discovery and load balancers: reference/networking.md
+      - Latency, discovery and load balancers: reference/networking.md
       - The container image: reference/image.md
       - Changelog: changelog.md
       - Performance benchmarks: reference/measurements.md
