@@ -1,7 +1,7 @@
 """How long does the first `docker compose up -d --wait` take? `python -m benchmarks.compose`.
 
 The image is built beforehand, and every start has new volumes. The floor is what Docker itself needs:
-the same command and the same containers, but they only sleep and have no health checks. The two take turns.
+`up -d` for the same containers, if they only sleep and have no health checks to wait for. The two take turns.
 The project has a name and ports of its own, so a cluster that is already running is left alone.
 """
 
@@ -46,11 +46,11 @@ class Project:
         if done.returncode:
             raise SystemExit(f"docker compose {' '.join(words)} has failed:\n{done.stdout}{done.stderr}")
 
-    def time_first_start(self) -> float:
-        """Returns the seconds that `up --wait` takes, and deletes the containers and their volumes."""
+    def time_first_start(self, *flags: str) -> float:
+        """Returns the seconds that `up -d` takes with these flags, and deletes containers and volumes."""
         began = time.monotonic()
         try:
-            self.run("up", "--detach", "--wait", f"--wait-timeout={_WAIT_SECONDS}")
+            self.run("up", "--detach", *flags)
             return time.monotonic() - began
         finally:
             self.run("down", "--volumes", "--timeout=1")
@@ -83,7 +83,7 @@ def main() -> int:
         cluster.run("build", "certs")
         for number in range(1, arguments.rounds + 1):
             floors.append(floor.time_first_start())
-            starts.append(cluster.time_first_start())
+            starts.append(cluster.time_first_start("--wait", f"--wait-timeout={_WAIT_SECONDS}"))
             print_progress(f"round {number}: {starts[-1]:.1f} s, and {floors[-1]:.1f} s for the floor")
     start_seconds, floor_seconds = statistics.median(starts), statistics.median(floors)
     cells = [short(start_seconds), short(floor_seconds), f"{start_seconds / floor_seconds:.2f}"]
