@@ -69,12 +69,12 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     tasks.add_argument("--task", metavar="TEXT", action="append", help="only tasks whose name contains this")
     tasks.add_argument("--rounds", type=int, default=3, help="number of runs of each task (default 3)")
     tasks.add_argument("--scale", type=float, default=1.0, help="factor for the numbers of keys (default 1)")
-    tasks.add_argument("--against", metavar="COMMIT", help="with --known: also compare with this commit")
+    tasks.add_argument("--against", metavar="COMMIT", help="also compare with this commit's member")
     options = parser.parse_args(arguments)
     if options.rounds < 1 or options.scale < _MIN_SCALE:
         parser.error(f"--rounds must be at least 1, and --scale at least {_MIN_SCALE}")
-    if options.against and not options.known:
-        parser.error("--against needs --known")
+    if options.against and not (options.known or options.features):
+        parser.error("--against needs --features or --known")
     if options.task and not (options.known or options.features):
         parser.error("--task needs --features or --known")
     if min(options.shapes, options.worst) < 1 or not 0 < options.seconds <= 60:
@@ -118,7 +118,7 @@ def _time_features(options: argparse.Namespace, etcd: Path | None, certificate: 
     if not tasks:
         raise SystemExit(_NO_TASK)
     keys = round(_FEATURE_KEYS * options.scale)
-    make = systems(etcd, certificate, size=1)
+    make = systems(etcd, certificate, size=1, against=options.against)
     timings = features.time_features(make, tasks, keys, options.seed, options.rounds)
     value_bytes = features.value_bytes_of(options.seed)
     extent = f"CPU time with {keys // features.GROWTH:,} and {keys:,} keys of {value_bytes:,} bytes"

@@ -36,7 +36,11 @@ class Timing(NamedTuple):
     @property
     def ratios(self) -> tuple[float, float]:
         """The times of etcd divided by miniraft's, with the small and with the large input."""
-        return self.small[ETCD] / self.small[MINIRAFT], self.large[ETCD] / self.large[MINIRAFT]
+        return self.ratios_to(ETCD)
+
+    def ratios_to(self, system: str) -> tuple[float, float]:
+        """Returns another system's times divided by miniraft's, with the small and with the large input."""
+        return self.small[system] / self.small[MINIRAFT], self.large[system] / self.large[MINIRAFT]
 
     @property
     def growth(self) -> float:
@@ -78,7 +82,10 @@ def _medians(rounds: Sequence[Mapping[str, float]]) -> dict[str, float]:
 
 
 def report(timings: Sequence[Timing]) -> str:
-    """Returns two Markdown tables, each with the worst row first: beside etcd, and what only miniraft has."""
+    """Returns Markdown tables, each with the worst row first: beside etcd, and what only miniraft has.
+
+    If an earlier commit was measured too, a third table compares with that.
+    """
     compared = sorted((row for row in timings if ETCD in row.large), key=lambda row: row.ratios[1])
     alone = sorted((row for row in timings if ETCD not in row.large), key=lambda row: -row.growth)
     beside_etcd = table_lines(
@@ -94,7 +101,21 @@ def report(timings: Sequence[Timing]) -> str:
     )
     note = f"A growth above {GROWTH} means that miniraft's time grows faster than the input."
     tables = ["\n".join(lines) for lines, rows in ((beside_etcd, compared), (by_growth, alone)) if rows]
-    return "\n\n".join([*tables, note])
+    commits = {system for row in timings for system in row.large} - {MINIRAFT, ETCD}
+    return "\n\n".join([*tables, note, *(_beside_commit(timings, commit) for commit in commits)])
+
+
+def _beside_commit(timings: Sequence[Timing], commit: str) -> str:
+    rows = [row for row in timings if commit in row.large]
+    rows.sort(key=lambda row: row.ratios_to(commit)[1])
+    lines = table_lines(
+        ["task", f"{commit} / miniraft, small", "large", "miniraft, large, ms", f"{commit}, large, ms"],
+        (
+            [row.name, *_cells([*row.ratios_to(commit), row.large[MINIRAFT], row.large[commit]])]
+            for row in rows
+        ),
+    )
+    return "\n".join(lines)
 
 
 def _cells(numbers: Iterable[float]) -> list[str]:

@@ -88,6 +88,16 @@ def test_the_features_with_the_worst_ratio_or_growth_come_first():
     ]
 
 
+def test_features_are_compared_with_an_earlier_commit_where_that_was_measured():
+    timings = [
+        Timing("list", {"8ce5d93": 3, MINIRAFT: 1, ETCD: 2}, {"8ce5d93": 20, MINIRAFT: 10, ETCD: 30}),
+        Timing("scan", {MINIRAFT: 1}, {MINIRAFT: 10}),
+    ]
+    header, _, *rows = report(timings).rpartition("\n\n")[2].splitlines()
+    assert header.startswith("| task | 8ce5d93 / miniraft, small |")
+    assert rows == ["| list | 3 | 2 | 10 | 20 |"]
+
+
 @pytest.mark.slow
 @pytest.mark.programs
 def test_every_feature_runs_on_both_systems(tmp_path):
