@@ -25,7 +25,7 @@ bytes, and LZ4 makes them at least an eighth smaller.
 from __future__ import annotations
 
 import struct
-from itertools import chain
+from itertools import starmap
 from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
@@ -34,7 +34,7 @@ from google_crc32c import value as crc32c
 from lz4.block import LZ4BlockError, compress, decompress
 
 from miniraft.datadir.keyspace.leaves import PAGE_HEADER_BYTES, largest_value_bytes
-from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, checked_runs, with_checksum
+from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, checked_runs, first_damaged, with_checksum
 from miniraft.storage.runs import RUN_BYTES, concatenate
 from miniraft.storage.store import Bucket
 
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from miniraft.datadir.keyspace.lmdb_file import CheckedRun, Tables
+    from miniraft.storage.runs import Run
 
 MARKER: Final = 0xFF
 _MARKED = bytes([MARKER])  # every value that begins otherwise is less
@@ -50,6 +51,8 @@ IS_COMPRESSED = 1
 HAS_PAGES = 2
 HAS_HALF = 4
 _LAST_BYTES = slice(HEADER.size, -CHECKSUM_BYTES)
+_SIZE_AND_LAST_BYTES = slice(2, -CHECKSUM_BYTES)  # LZ4 reads a size in this form before the compressed bytes
+_WITH_CHECKSUM = slice(None)
 _TOTALS = struct.Struct("<Qq")  # `count` and `added_bytes`
 _TOTALS_KEY = b"totals"
 
@@ -98,25 +101,38 @@ class PackedValues:
             raise _wrong_checksum(key)
         return stored
 
-    def unpacked(self, runs: Iterator[CheckedRun]) -> Iterator[CheckedRun]:
-        """Returns the runs of the table `key` as if all values were plain; their size stays limited."""
-        return chain.from_iterable(map(self._unpack_run, runs)) if self.count else runs
+    def unpacked(self, runs: Iterator[CheckedRun], kept: slice) -> Iterator[Run]:
+        """Yields the runs of the table `key` as if all values were plain; their size stays limited.
 
-    def _unpack_run(self, run: CheckedRun) -> Iterator[CheckedRun]:
-        keys, stored, _ = run
-        positions = [position for position, value in enumerate(stored) if value[0] == MARKER]
-        if not positions:
-            yield run
-            return
-        first = run_bytes = 0
-        for position in positions:
+        Of each value and its checksum, they have the part `kept`. A value whose head is its only part is not
+        verified a second time, because the head's checksum has covered all that is stored of it.
+        """
+        for keys, stored, _ in runs:
+            if max(stored) < _MARKED:
+                yield keys, [value[kept] for value in stored]
+            else:
+                yield from self._unpack_run(keys, stored, kept)
+
+    def _unpack_run(self, keys: list[bytes], stored: list[bytes], kept: slice) -> Iterator[Run]:
+        values: list[bytes] = []
+        run_bytes = 0
+        for record in stored:
             if run_bytes >= RUN_BYTES:
-                yield _as_run(keys[first:position], stored[first:position])
-                stored[first:position] = [b""] * (position - first)  # frees them
-                first, run_bytes = position, 0
-            value = stored[position] = self.unpack(keys[position], stored[position])
+                run_keys, keys = keys[: len(values)], keys[len(values) :]
+                yield run_keys, values
+                values, run_bytes = [], 0
+            if record[0] != MARKER:
+                value = record[kept]
+            elif record[1] == IS_COMPRESSED and len(record) > CHECKSUM_BYTES:  # it has no other parts
+                try:
+                    value = decompress(record[_SIZE_AND_LAST_BYTES])[kept]
+                except LZ4BlockError:
+                    raise _wrong_checksum(keys[len(values)]) from None
+            else:
+                value = self.unpack(keys[len(values)], record)[kept]
+            values.append(value)
             run_bytes += len(value)
-        yield _as_run(keys[first:], stored[first:])
+        yield keys, values
 
 
 class Packer(PackedValues):
@@ -204,7 +220,9 @@ def plain_runs(transaction: Any, tables: Tables, bucket: Bucket, name: str) -> I
     `name` is the store's, for messages.
     """
     runs = checked_runs(transaction, tables.buckets[bucket], bucket, name)
-    return PackedValues(transaction, tables).unpacked(runs) if bucket is Bucket.KEY else runs
+    if bucket is Bucket.KEY and (packed := PackedValues(transaction, tables)).count:
+        return starmap(_verified_run, packed.unpacked(runs, _WITH_CHECKSUM))
+    return runs
 
 
 def storing(packer: Packer | None, values: Sequence[bytes]) -> Callable[[bytes, bytes], bytes]:
@@ -233,8 +251,12 @@ def _has_long_key(pair: bytes) -> bool:
     )
 
 
-def _as_run(keys: list[bytes], stored: list[bytes]) -> CheckedRun:
-    return keys, stored, concatenate(keys, stored)
+def _verified_run(keys: list[bytes], stored: list[bytes]) -> CheckedRun:
+    """Verifies unpacked values by their own checksums, which the reader may go on to use."""
+    joined = concatenate(keys, stored)
+    if crc32c(joined):
+        raise _wrong_checksum(first_damaged(keys, stored))
+    return keys, stored, joined
 
 
 def _wrong_checksum(key: bytes) -> lmdb.Error:
