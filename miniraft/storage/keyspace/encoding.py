@@ -156,6 +156,11 @@ def is_tombstone(key: bytes) -> bool:
     return len(key) == _TOMBSTONE_BYTES
 
 
+def are_tombstones(keys: Iterable[bytes]) -> list[bool]:
+    """Returns for each store key whether it is that of a delete."""
+    return [len(key) == _TOMBSTONE_BYTES for key in keys]
+
+
 def main_of(key: bytes) -> int:
     """Returns the main revision of a store key."""
     return int.from_bytes(key[:8], "big")

@@ -48,7 +48,6 @@ _REFERENCE_BYTES = 8
 _LOOKUP_OVERHEAD_BYTES = 1024
 
 _size_bytes = attrgetter("size_bytes")
-_with_previous = attrgetter("with_previous")
 _revision = attrgetter("revision")
 _interest = attrgetter("key", "end", "keeps_puts", "keeps_deletes", "with_previous")
 
@@ -117,27 +116,34 @@ class Reading:
 
         If the step ends within a revision, returns the store key at which to continue, else an empty one.
         """
-        thresholds, before = self._keyspace.thresholds, b""
-        self.cost_events = self.size_bytes = 0
+        keyspace, wanting, found = self._keyspace, self._watchers.wanting, self.found
+        step_events, step_bytes = keyspace.thresholds.step_events, keyspace.thresholds.step_bytes
+        is_crowded = len(found) >= min(WATCHERS_PER_EVENT, MAX_WATCHERS)  # fewer add nothing to the costs
+        cost_events = size_bytes = held_bytes = 0
+        before = next_place = b""
         for place, change in changes:
-            if self.cost_events >= thresholds.step_events or self.size_bytes >= thresholds.step_bytes:
-                self.last_revision = main_of(place) - 1
-                return place if main_of(place) == main_of(before) else b""
+            if cost_events >= step_events or size_bytes >= step_bytes:
+                last = main_of(place) - 1
+                next_place = place if main_of(place) == main_of(before) else b""
+                break
             before = place
-            self.cost_events += 1
-            self.size_bytes += len(change.pair)
-            if watchers := self._watchers.wanting(change):
-                event = event_of(self._keyspace, main_of(place), change, watchers)
-                copies = self._copies if self.first in watchers else 0
-                self.cost_events += max(len(watchers), copies) // WATCHERS_PER_EVENT
-                self.size_bytes += len(event.previous or b"")
-                self._left_bytes -= event.size_bytes
-                if len(watchers) > MAX_WATCHERS:  # their lists would take more memory than the events
-                    self._left_bytes -= len(watchers) * _REFERENCE_BYTES
+            cost_events += 1
+            size_bytes += len(change.pair)
+            if watchers := wanting(change):
+                event = event_of(keyspace, main_of(place), change, watchers)
+                held_bytes += event.size_bytes
+                if event.previous:
+                    size_bytes += len(event.previous)
+                if is_crowded:
+                    copies = self._copies if self.first in watchers else 0
+                    cost_events += max(len(watchers), copies) // WATCHERS_PER_EVENT
+                    if len(watchers) > MAX_WATCHERS:  # their lists would take more memory than the events
+                        held_bytes += len(watchers) * _REFERENCE_BYTES
                 for watcher in watchers:
-                    self.found[watcher].append(event)
-        self.last_revision = last
-        return b""
+                    found[watcher].append(event)
+        self.last_revision, self.cost_events, self.size_bytes = last, cost_events, size_bytes
+        self._left_bytes -= held_bytes
+        return next_place
 
 
 class Lookup(NamedTuple):
@@ -180,6 +186,11 @@ class Lookups:
 
 def event_of(keyspace: Keyspace, revision: int, change: Change, watchers: Iterable[Watcher]) -> WatchEvent:
     """Returns the event of a change, with the previous pair if one of its watchers wants that."""
-    previous = keyspace.pair_before(change.key, revision) if any(map(_with_previous, watchers)) else None
-    size_bytes = len(change.pair) + len(previous or b"") + _EVENT_OVERHEAD_BYTES
-    return WatchEvent(change.pair, revision, change.is_delete, previous, size_bytes)
+    key, pair, is_delete = change
+    previous = None
+    for watcher in watchers:  # faster than `any` for the usual few
+        if watcher.with_previous:
+            previous = keyspace.pair_before(key, revision)
+            break
+    size_bytes = len(pair) + len(previous or b"") + _EVENT_OVERHEAD_BYTES
+    return WatchEvent(pair, revision, is_delete, previous, size_bytes)

@@ -20,9 +20,13 @@ class WatcherIndex:
     def __init__(self) -> None:
         self._by_key: dict[bytes, dict[Watcher, None]] = {}  # ordered sets
         self._ranges: RangeTree[Watcher] = RangeTree()
+        # The numbers of watchers with a range, and with a filter. Without any, `wanting` has less to do.
+        self._range_count = 0
+        self._filtering_count = 0
 
     def add(self, watcher: Watcher) -> None:
         """Adds a watcher, which must not be in the index yet."""
+        self._count(watcher, 1)
         if watcher.is_single_key:
             self._by_key.setdefault(watcher.key, {})[watcher] = None
         else:
@@ -32,15 +36,25 @@ class WatcherIndex:
         """Removes a watcher. Raises KeyError if it is not in the index."""
         if not watcher.is_single_key:
             self._ranges.remove(watcher.key, watcher.end, watcher)
-            return
-        same_key = self._by_key[watcher.key]
-        del same_key[watcher]
-        if not same_key:
-            del self._by_key[watcher.key]
+        else:
+            same_key = self._by_key[watcher.key]
+            del same_key[watcher]
+            if not same_key:
+                del self._by_key[watcher.key]
+        self._count(watcher, -1)
+
+    def _count(self, watcher: Watcher, difference: int) -> None:
+        if not watcher.is_single_key:
+            self._range_count += difference
+        if not (watcher.keeps_puts and watcher.keeps_deletes):
+            self._filtering_count += difference
 
     def wanting(self, change: Change) -> list[Watcher]:
         """Returns the watchers of a change's key whose filters accept it, in a new list."""
-        found = [*self._by_key.get(change.key, ())]
-        if self._ranges:
-            self._ranges.collect(change.key, found)
-        return found and list(filter(_keeps_deletes if change.is_delete else _keeps_puts, found))
+        key = change.key
+        found = [*self._by_key[key]] if key in self._by_key else []
+        if self._range_count:
+            self._ranges.collect(key, found)
+        if found and self._filtering_count:
+            return [*filter(_keeps_deletes if change.is_delete else _keeps_puts, found)]
+        return found
