@@ -42,7 +42,7 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
                 if (inner := known[name]) is not None:
                     objects += [(item, inner) for item in value] if type(value) is list else [(value, inner)]
                 continue
-            if kind.name == "PutRequest" and name.lower() == "ttl" and not given.get("lease"):
+            if kind.name == "PutRequest" and name.lower() == "ttl" and _would_never_expire(given, value):
                 return f'PutRequest has no field "{name}": grant a lease, and give its ID in "lease"'
             if (kind, name) not in lookalikes:
                 if len(lookalikes) == _MAX_UNKNOWN_NAMES:
@@ -54,6 +54,11 @@ def find_misspelling(request: dict[str, Any], descriptor: Descriptor) -> str | N
             if meant is not None and not _is_given(meant, value, given):
                 return f'{kind.name} has no field "{name}": write "{meant.name}", or leave it out'
     return None
+
+
+def _would_never_expire(put: dict[str, Any], ttl: Any) -> bool:
+    """Whether a put asks for a TTL, but names no lease. JSON often has its 64-bit numbers as text."""
+    return ttl != "0" and (put.get("lease") or "0") == "0"
 
 
 def _lookalike(name: str, descriptor: Descriptor) -> FieldDescriptor | None:

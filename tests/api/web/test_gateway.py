@@ -77,7 +77,13 @@ def test_a_write_with_a_misspelt_field_is_refused(api, path, body, wrong, right)
 
 @pytest.mark.parametrize(
     "extra",
-    [{"retry": 3, "timeout": 5, "limit": 1, "ttl": 0}, {"lease_id": 0}, {"Value": VALUE}, {"k" * 99: 1}],
+    [
+        {"retry": 3, "timeout": 5, "limit": 1, "ttl": 0},
+        {"ttl": "0"},
+        {"lease_id": 0},
+        {"Value": VALUE},
+        {"k" * 99: 1},
+    ],
 )
 def test_unknown_fields_that_change_no_meaning_are_ignored(api, extra):
     assert api.post("/v3/kv/put", PUT | extra).status == 200
@@ -105,7 +111,11 @@ def test_a_read_with_a_misspelt_field_is_refused(api, path, body, wrong, right):
 
 @pytest.mark.parametrize(
     ("path", "body"),
-    [("kv/put", PUT | {"ttl": 9}), ("kv/txn", {"success": [{"request_put": PUT | {"TTL": "9"}}]})],
+    [
+        ("kv/put", PUT | {"ttl": 9}),
+        ("kv/put", PUT | {"ttl": 9, "lease": "0"}),
+        ("kv/txn", {"success": [{"request_put": PUT | {"TTL": "9"}}]}),
+    ],
 )
 def test_a_put_with_a_ttl_and_no_lease_is_refused(api, path, body):
     assert 'grant a lease, and give its ID in "lease"' in api.post(f"/v3/{path}", body).json["message"]
