@@ -14,6 +14,7 @@ EXCLUDED_NAME = 48
 # Advice links to these instead of printing `miniraft certs`, which makes a new CA wherever it finds none.
 CREATE_RECIPE = "docs/operating/certificates.md#create-certificates"
 RENEW_RECIPE = "docs/operating/certificates.md#renew-certificates"
+EXTEND_RECIPE = "docs/operating/certificates.md#extend-a-ca"
 ROTATE_RECIPE = "docs/operating/certificates.md#rotate-the-authority"
 
 

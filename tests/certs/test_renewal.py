@@ -211,7 +211,7 @@ def test_a_renewal_warns_of_a_ca_that_expires_soon_and_rewrites_nothing_in_vain(
     certs(tmp_path, "--ca-days=20")
     before = content(tmp_path)
     warnings = failed_renewal(tmp_path)
-    assert re.findall(r"the CA (\S+) expires on .*#rotate-the-authority", warnings) == [
+    assert re.findall(r"the CA (\S+) expires on .*#extend-a-ca", warnings) == [
         "ca.crt",
         "peer-ca.crt",
     ]
