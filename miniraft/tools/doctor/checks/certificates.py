@@ -19,8 +19,8 @@ _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are 
 _OUR_CAS = ("CN=miniraft authority", "CN=miniraft peer authority")
 _RELOADED = "Members read new certificate files without a restart."
 _NEW_CA = (
-    "Renew the CA with its old key, so that its certificates stay valid. A new key must be trusted"
-    ' everywhere before any certificate of it is used: see "Rotate the authority"'
+    'Renew the CA with its old key, so that its certificates stay valid: see "Extend a CA". A new key must'
+    ' be trusted everywhere before any certificate of it is used: see "Rotate the authority"'
     " (docs/operating/certificates.md)."
 )
 _OF_FILES = (
