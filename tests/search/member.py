@@ -154,7 +154,8 @@ class Member:
         self.raft.compact(position.index)
 
     def meet(self, introduction):
-        self._recognition().meet(introduction, is_listed=True)
+        is_listed = introduction.member_id in self.raft.config.members
+        self._recognition().meet(introduction, is_listed=is_listed)
 
     def introduce(self):
         return self._recognition().introduce(0)

@@ -119,6 +119,9 @@ class Numbering:
     def _is_told(self, state, witness):
         """Whether a meeting can change this state."""
         own, other = self.views[state].introduction, self.views[witness].introduction
-        if own.record_of(other.member_id) is None:
+        # A member that is not in the list has been removed, or was added by an entry that this one lacks.
+        is_ahead = other.log.commit_index > own.log.commit_index
+        is_newcomer = is_ahead and other.record_of(other.member_id) is not None
+        if own.record_of(other.member_id) is None and not is_newcomer:
             return False  # a removed member is turned away; here, its messages may still arrive
         return not own.directory.is_catching_up and introduction.is_stale(own, other)

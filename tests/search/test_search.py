@@ -68,3 +68,19 @@ def test_a_random_walk_ends_where_no_step_is_left():
 def test_each_condition_is_still_in_the_code():
     for condition in CONDITIONS.values():
         assert condition.source_without()
+
+
+def test_a_stale_member_is_told_by_a_voter_that_was_added_after_its_copy():
+    """Otherwise its vote would elect c, which lacks the write that a and b have committed."""
+    scenario = SCENARIOS["among ab, a adds the voter c: b is stale, a syncs late"]
+    cluster = SearchedCluster(scenario)
+    steps = (
+        *("a crashes", "b times out; 1 wave in ab", "c times out", "c times out"),
+        *("b times out; 1 wave in abc", "b times out; 9 waves in ab", "c times out"),
+        *("b sends heartbeats; 5 waves in abc", "b takes a write; 3 waves in abc"),
+        *("b is rolled back", "c times out; all in bc"),
+    )
+    state = cluster.replay((*scenario.beginning, *steps))
+    b, c = (cluster.views[state.members[member_id]] for member_id in (2, 3))
+    assert b.disk.is_catching_up
+    assert not c.leads
