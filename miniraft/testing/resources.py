@@ -5,8 +5,12 @@ from __future__ import annotations
 import contextlib
 import socket
 from random import SystemRandom
+from typing import TYPE_CHECKING
 
 from miniraft.common.system import IS_LINUX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 # Below the ephemeral range, so that no outgoing connection takes the port of a member that is down.
 _FIRST_PORT = 10_000
@@ -40,6 +44,20 @@ class HeldPorts:
     def close(self) -> None:
         """Releases the ports."""
         self._sockets.close()
+
+
+def hold_again(ports: Iterable[int]) -> contextlib.ExitStack:
+    """Reserves the ports of a server that has just stopped, as `HeldPorts` does, until the result is closed.
+
+    Otherwise the system could give one of them to another server that asks for any free port.
+    """
+    sockets = contextlib.ExitStack()
+    for port in ports if IS_LINUX else ():
+        holder = sockets.enter_context(socket.socket())
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # its last connections may linger
+        with contextlib.suppress(OSError):  # it is taken already, which the next start reports
+            holder.bind(("127.0.0.1", port))
+    return sockets
 
 
 def _bind(ports: range) -> contextlib.ExitStack:

@@ -1,6 +1,7 @@
 """`Etcd`, the server for users' tests: one member in this process."""
 
 import json
+import socket
 import threading
 import tracemalloc
 import urllib.request
@@ -11,6 +12,7 @@ import pytest
 from miniraft.client import ClosedError
 from miniraft.testing import Etcd, ServerError
 from tests.support.etcdctl import run_ours, run_real
+from tests.support.requirements import needs_linux
 
 pytestmark = pytest.mark.real_time
 
@@ -58,6 +60,16 @@ def test_a_restart_keeps_data_and_port():
         assert get(etcd, "k") == "v"
         etcd.restart()
         assert get(etcd, "k") == "v"
+
+
+@needs_linux("only Linux can reserve a port")
+def test_the_port_of_a_stopped_server_is_reserved_until_it_is_closed():
+    with Etcd() as etcd, socket.socket() as other:
+        etcd.stop()
+        with pytest.raises(OSError, match="in use"):
+            other.bind((etcd.host, etcd.port))
+        etcd.close()
+        other.bind((etcd.host, etcd.port))
 
 
 def test_a_reset_leaves_nothing_and_keeps_the_port(etcd):
