@@ -80,6 +80,8 @@ def postgres(directory, cluster, certificate):
     with prepared_instances(directory, cluster, certificate, ["pg1"], login) as (instance,):
         instance.start()
         wait_for(instance.is_primary, [instance])
+        # Patroni reports a primary before it has stored its configuration.
+        wait_for(lambda: cluster.ask("get", CONFIG_KEY, "--print-value-only").strip(), [instance])
         instance.sql("CREATE TABLE events (name text)")
         yield instance
 
