@@ -348,7 +348,7 @@ def fix_in_log(member, text):
     """Waits for a line with `text` and a remedy, since the member's last start; returns the remedy."""
 
     def find():
-        lines = member.log().rpartition('"msg":"starting"')[2].splitlines(keepends=True)
+        lines = member.log_since_start().splitlines(keepends=True)
         found = [json.loads(line) for line in lines if text in line and line.endswith("}\n")]
         return next((line["fix"] for line in found if "fix" in line), None)
 

@@ -48,7 +48,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
 
     # Alone, the member waits for a majority; with the flag it continues without the others.
     leader.start(initial_cluster(*members))
-    retry_until(lambda: "waiting for a majority" in leader.log(), "it waits for the others")
+    retry_until(lambda: "waiting for a majority" in leader.log_since_start(), "it waits for the others")
     leader.kill()
     leader.start(initial_cluster(*members), "new", "--force-new-cluster")
     assert [member.name for member in retry_until(leader.members, "it serves")] == [leader.name]
@@ -57,7 +57,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
     assert listed.count("\n") == 1
     assert f"started, {leader.name}, {leader.peer_url}" in listed
     etcdctl(leader, "put", "alone", "yes")
-    assert '"msg":"forcing restart member"' in leader.log()
+    assert '"msg":"forcing restart member"' in leader.log_since_start()
 
     # Restart without the flag; the lost members rejoin as new ones.
     leader.kill()
@@ -78,7 +78,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
     leader.kill()
     leader.start(initial_cluster(*members), "existing", "--force-new-cluster")
     assert leader.process.wait(PATIENCE_SECONDS) == 1
-    assert "omit the flag" in leader.log()
+    assert "omit the flag" in leader.log_since_start()
     leader.start(initial_cluster(*members), "existing")
     retry_until(lambda: len(leader.members()) == 3, "the cluster has three members")
 
@@ -88,4 +88,4 @@ def test_recovery_after_losing_two_of_three_members(processes):
     shutil.copytree(old_data, lost[0].data)
     lost[0].start(initial_cluster(*members))
     assert lost[0].process.wait(PATIENCE_SECONDS) == 0
-    assert "has been removed" in lost[0].log()
+    assert "has been removed" in lost[0].log_since_start()

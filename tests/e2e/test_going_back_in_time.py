@@ -41,7 +41,8 @@ def test_a_stale_directory_of_the_only_voter_names_a_remedy_that_works(tmp_path)
         voter.kill()
         write_identity(voter.data, read_identity(voter.data)._replace(is_catching_up=True))  # as when told
         voter.start(initial_cluster(voter))
-        until(lambda: "Start the survivor once with --force-new-cluster" in voter.log(), voter.log)
+        remedy = "Start the survivor once with --force-new-cluster"
+        until(lambda: remedy in voter.log_since_start(), voter.log)
         voter.kill()
         voter.start(initial_cluster(voter), "new", "--force-new-cluster")
         put(voter, b"forced")

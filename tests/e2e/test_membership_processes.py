@@ -110,7 +110,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
         # Started under its old name without data, it exits with an error that names the command to run.
         n3.start(initial_cluster(*members))
         assert n3.process.wait(PATIENCE_SECONDS) == 1
-        assert f"member remove {old_id:x}" in n3.log()
+        assert f"member remove {old_id:x}" in n3.log_since_start()
         assert [member.ID for member in remove(n1, old_id).members] == sorted(
             member.ID for member in n1.members()
         )
@@ -123,7 +123,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
         shutil.copytree(saved, n3.data)
         n3.start(initial_cluster(*members))
         assert n3.process.wait(PATIENCE_SECONDS) == 0
-        assert "has been removed" in n3.log()
+        assert "has been removed" in n3.log_since_start()
     writer.assert_nothing_lost(n1)
     writer.assert_nothing_lost(n2, serializable=True)
 

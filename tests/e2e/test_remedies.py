@@ -49,7 +49,7 @@ def test_a_stale_directory_elects_no_peer_that_lacks_a_write_and_then_catches_up
     shutil.copytree(copied.data, running.directory / "copy")
     running.write(witness)
     running.start(copied)
-    restart = until(lambda: re.search(r'"commit-index":(\d+)', copied.log()), "its restart")
+    restart = until(lambda: re.search(r'"commit-index":(\d+)', copied.log_since_start()), "its restart")
     copy_index = int(restart[1])
     # It reports the first later index that it stores, which may be a new leader's entry before the write.
     until(lambda: held_index(copied, witness) > copy_index, "the member reports its log")
@@ -61,8 +61,9 @@ def test_a_stale_directory_elects_no_peer_that_lacks_a_write_and_then_catches_up
     if not has_keyspace:  # with the witness's, its log is as long as the witness expects
         (copied.data / "member" / "snap" / "db").unlink()
     running.start(witness, copied)
-    until(lambda: "counts only if all voters agree" in witness.log(), "an election that lacks a vote")
-    assert "stale copy" in copied.log()
+    caveat = "counts only if all voters agree"
+    until(lambda: caveat in witness.log_since_start(), "an election that lacks a vote")
+    assert "stale copy" in copied.log_since_start()
     copied.kill()
     assert "catching_up" in (copied.data / "member" / "identity").read_text()
     running.start(leaving, copied)
@@ -101,7 +102,7 @@ def test_copies_that_were_made_one_after_another_continue_from_the_newest(runnin
     running.written = saved
     running.start()
     running.check_health()
-    assert "may be lost" in running.members[-1].log()
+    assert "may be lost" in running.members[-1].log_since_start()
 
 
 @pytest.mark.slow
@@ -140,7 +141,7 @@ def test_a_leftover_of_a_dead_cluster_does_not_stop_the_one_at_its_peers_address
     reused.start(initial_cluster(reused))
     running.write(reused)
     running.start(leftover)
-    until(lambda: "cluster ID mismatch" in reused.log(), "the leftover's call")
+    until(lambda: "cluster ID mismatch" in reused.log_since_start(), "the leftover's call")
     running.members = [reused]
     running.check_health()
     running.stop(reused)

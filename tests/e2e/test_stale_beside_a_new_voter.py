@@ -48,7 +48,7 @@ def test_its_vote_does_not_elect_a_new_voter_that_lacks_a_write(tmp_path):
         copy.rename(b.data)
         b.start(two)
         c.start(initial_cluster(a, b, c), "existing")
-        until(lambda: "its data directory is a stale copy" in b.log(), b.log)
+        until(lambda: "its data directory is a stale copy" in b.log_since_start(), b.log)
 
         a.start(two)
         for member in (a, b, c):

@@ -41,6 +41,7 @@ class MemberProcess:
         self.log_file = directory / f"{name}.log"
         self.client = f"127.0.0.1:{free_port()}"
         self.peer_url = f"http://127.0.0.1:{free_port()}"
+        self._log_bytes_before_start = 0
         self.launcher = (sys.executable,)
         self.program = ("-m", "miniraft")
         self.process = None
@@ -48,6 +49,7 @@ class MemberProcess:
 
     def start(self, initial_cluster, state="new", *flags):
         if self.log_file.exists():
+            self._log_bytes_before_start = self.log_file.stat().st_size
             # An idle channel has not noticed that the last process is gone, and would lose one call.
             with contextlib.suppress(grpc.RpcError):
                 self.channel.unary_unary("/tests.Nothing/Nothing")(b"", timeout=1)
@@ -68,7 +70,16 @@ class MemberProcess:
             self.process = None
 
     def log(self):
+        """Returns what all processes of this member have logged."""
         return self.log_file.read_text(errors="replace")
+
+    def log_since_start(self):
+        """Returns what the newest process has logged. After a restart, wait for a line in this part.
+
+        An earlier process may have logged the same words. For example, a member that comes up late at the
+        first start of a cluster says of its vote what a member on a stale copy says.
+        """
+        return self.log_file.read_bytes()[self._log_bytes_before_start :].decode(errors="replace")
 
     def call(self, method, request, response_type, timeout=PATIENCE_SECONDS, wait=True):
         if self.process is not None and self.process.poll() is not None:

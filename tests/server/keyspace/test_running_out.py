@@ -130,7 +130,7 @@ def test_a_defragmentation_without_space_says_so_and_changes_nothing(tmp_path, d
     member.kill()
     member.start(initial_cluster(member), "new", "--bootstrap-defrag-threshold-megabytes=1")
     assert keys_in_backup(member, tmp_path / "backup") == keys
-    assert "not defragmented at start" in member.log()
+    assert "not defragmented at start" in member.log_since_start()
     (disk / "filler").unlink()
     member.call("Maintenance/Defragment", rpc.DefragmentRequest(), rpc.DefragmentResponse)
     assert keys_of(member) == keys
