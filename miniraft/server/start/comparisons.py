@@ -1,7 +1,9 @@
 """Runs the corruption checks that the flags and the peers ask for, and stops a member whose data differs.
 
 `member/maintenance/corruption_checks.py` makes the decisions. If the majority is proven, the member then
-starts again with a copy of its keyspace, as after any other damage (`replacement.py`). Otherwise it exits.
+starts again with a copy of its keyspace, as after any other damage (`replacement.py`). Otherwise it exits,
+and its keyspace is *disputed*: no snapshot replaces it until an operator has decided, or until the other
+members have confirmed it after all.
 
 A start goes on as soon as a majority agrees. If too few members answer, it serves about three seconds later,
 and keeps asking. A new cluster and a cluster of one member skip the check. So does a cluster whose last write
@@ -15,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from miniraft.common.background import keep_running
+from miniraft.member.maintenance.comparison import POLL_MS
 from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
 from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.server.bridge import run
@@ -58,6 +61,8 @@ class Comparisons:
         self._start("the wait for a verdict on the data", check.wait_for_defeat)
         self._start("sending the results of corruption checks", check.send_notices)
         self._start("the check of the data after a copy or a request", when_due)
+        if self._directory.is_keyspace_disputed():
+            self._start("the wait for the end of a dispute", self._end_dispute_once_confirmed)
         if config.corrupt_check_time_seconds:
             self._repeat("the check for corruption", config.corrupt_check_time_seconds, check.compare_data)
         if config.feature("CompactHashCheck"):
@@ -93,7 +98,7 @@ class Comparisons:
         self._own(keep_running(name, work))
 
     def _stop_in_dispute(self, dispute: DataDisputed) -> None:
-        """Stops the member. If it is started again much later, the leader may overwrite its keyspace."""
+        """Stops the member, and marks its keyspace for the later starts."""
         try:
             self._directory.keep_disputed_keyspace()
         except OSError as error:
@@ -101,3 +106,9 @@ class Comparisons:
             fix = "copy member/snap/db before you start this member again"
             log.event("warn", message, cause="data-differs", error=str(error), fix=fix)
         self._node.fail(dispute.advice)
+
+    async def _end_dispute_once_confirmed(self) -> None:
+        service = self._node.service
+        while not service.member.provenance.is_witness:
+            await service.host.sleep(POLL_MS)
+        self._directory.end_dispute()

@@ -1,8 +1,10 @@
 """With default flags, a real member whose data differs stops serving it, and the others go on."""
 
 import asyncio
+import json
 import time
 from contextlib import closing
+from functools import partial
 from urllib.request import urlopen
 
 import pytest
@@ -14,7 +16,15 @@ from miniraft.errors import CorruptCluster
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance import comparison, corruption_checks
 from miniraft.member.maintenance.findings import DataDiffers
-from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmResponse, CompactionRequest, PutRequest, PutResponse
+from miniraft.pb.rpc_pb2 import (
+    AlarmRequest,
+    AlarmResponse,
+    CompactionRequest,
+    HashRequest,
+    HashResponse,
+    PutRequest,
+    PutResponse,
+)
 from miniraft.server.config.values import DEFAULT_FEATURES
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.start.run import ReplaceKeyspace, RunningServer, StartError
@@ -23,7 +33,8 @@ from tests.support.damage import corrupt_revision
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
-from tests.support.waiting import eventually, retry_until, run_with_timeout
+from tests.support.waiting import eventually, retry_until, run_with_timeout, until
+from tests.tools.open.opened import Opened
 
 pytestmark = pytest.mark.real_time
 
@@ -153,9 +164,9 @@ def test_a_snapshot_of_the_wrong_leader_does_not_outvote_the_right_member(tmp_pa
     run_with_timeout(scenario())
 
 
-def start_all(members):
+def start_all(members, *flags):
     for member in members:
-        member.start(initial_cluster(*members))
+        member.start(initial_cluster(*members), "new", *flags)
 
 
 def stop(member):
@@ -233,3 +244,53 @@ def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path,
         for member in members:
             assert retry_until(member.keys, member.log) == RIGHT
         right.call("KV/Put", PutRequest(key=b"later"), PutResponse)
+        until(lambda: not (right.data / "member/snap/db.differing").exists(), "the end of the dispute")
+
+
+@pytest.fixture
+def far_behind(tmp_path):
+    """Three members. The first has exited as the only one with the right value, and has missed 30 writes."""
+    with Processes(tmp_path) as processes:
+        right, *wrong = members = three_with_the_right_value(processes)
+        for member in members:
+            stop(member)
+        for member in wrong:
+            spoil(member, b"wrong")
+        start_all(members, "--snapshot-count=10", "--snapshot-catchup-entries=1")
+        assert right.process.wait(PATIENCE_SECONDS) == 1
+        write = partial(wrong[0].call, "KV/Put", PutRequest(key=b"later", value=b"write"), PutResponse)
+        for _ in range(30):
+            retry_until(write, wrong[0].log)
+            for member in wrong:  # makes it commit its keyspace, which lets it cut its log
+                retry_until(partial(member.call, "Maintenance/Hash", HashRequest(), HashResponse), member.log)
+        yield members
+
+
+@pytest.mark.slow
+def test_a_restart_far_behind_does_not_replace_a_disputed_keyspace(far_behind, tmp_path):
+    right, *wrong = far_behind
+    for _ in range(2):  # as a supervisor does
+        right.start(initial_cluster(*far_behind))
+        assert right.process.wait(PATIENCE_SECONDS) == 1
+        last_line = json.loads(right.log_since_start().splitlines()[-1])
+        assert "the leader's snapshot would replace it" in last_line["error"]
+        assert last_line["cause"] == "data-differs"
+        assert "monitoring.md#if-no-majority-agrees" in last_line["fix"]
+
+    # As the manual says, another member's log brings the right data up to date.
+    last = PutRequest(key=b"last")  # its record in the log proves that the earlier writes are committed
+    retry_until(partial(wrong[0].call, "KV/Put", last, PutResponse), wrong[0].log)
+    for member in wrong:
+        stop(member)
+        keyspace_file(member.data).rename(tmp_path / f"{member.name}.db")
+    with Opened(keyspace_file(right.data), "--log", wrong[0].data) as opened:
+        assert opened.keys().items() >= (RIGHT | {b"later": b"write"}).items()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["db", "db.differing"])
+def test_a_dispute_ends_when_an_operator_removes_one_name_of_the_keyspace(far_behind, name):
+    disputed, other, _ = far_behind
+    keyspace_file(disputed.data).with_name(name).unlink()
+    disputed.start(initial_cluster(*far_behind))
+    assert retry_until(disputed.keys, disputed.log) == other.keys()
