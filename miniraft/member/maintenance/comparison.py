@@ -49,7 +49,7 @@ class Comparison:
         self._own_id = service.member.member_id
         self._may_serve = may_serve
         # As of the beginning of the latest round
-        self._voters: frozenset[int] = frozenset()
+        self.voters: frozenset[int] = frozenset()
         self.connected: frozenset[int] = frozenset()
         self.copy_count = 0
         # Of all rounds
@@ -94,13 +94,13 @@ class Comparison:
     def _begin_round(self) -> frozenset[int]:
         """Returns the peers to ask: the voters, and the learners that have asked for a check."""
         service = self._service
-        self._voters = voter_ids(service)
+        self.voters = voter_ids(service)
         self.connected = connected_voters(service)
         self.copy_count = service.member.provenance.copy_count
         self._askers |= self._findings.askers
         self._findings.askers.clear()
         askers = {asker for asker in self._askers if service.member.cluster.member(asker) is not None}
-        return (self._voters | askers) - {self._own_id}
+        return (self.voters | askers) - {self._own_id}
 
     async def _pause(self, pause_ms: int) -> bool:
         """Waits for the next round. Returns True at once if something has happened that may decide it."""
@@ -113,7 +113,8 @@ class Comparison:
             # Members that know of a difference ask each other in each round, which must not speed them up.
             is_asked = bool(findings.askers) and findings.standing is Standing.UNCHALLENGED
             has_copied = service.member.provenance.copy_count != self.copy_count
-            if is_asked or has_copied or connected_voters(service) - self.connected:
+            has_other_voters = voter_ids(service) != self.voters
+            if is_asked or has_copied or has_other_voters or connected_voters(service) - self.connected:
                 return True
         return False
 
@@ -130,7 +131,7 @@ class Comparison:
     def _act_early(self, running: Round) -> None:
         """Does what the missing answers cannot change, so that it does not wait for a peer that hangs."""
         testimonies = running.testimonies()
-        verdict = judge(testimonies, self._voters)
+        verdict = judge(testimonies, self.voters)
         if self._own_id in verdict.agreeing and not _are_tables_open(testimonies, verdict):
             self._may_serve.resolve(None)
             if verdict.support is Support.PROVEN:
@@ -152,7 +153,7 @@ class Comparison:
     # Concluding -----------------------------------------------------------------------------------
     async def _conclude(self, testimonies: Testimonies) -> bool:
         """Acts on a round; returns whether the comparison is over. Raises EtcdError."""
-        verdict = judge(testimonies, self._voters)
+        verdict = judge(testimonies, self.voters)
         if verdict.agreeing and self._own_id not in verdict.agreeing:
             self._face_majority(testimonies, verdict)
             return False
@@ -167,7 +168,7 @@ class Comparison:
         if self.are_tables_open:
             return self._face_different_tables(testimonies)
         self._findings.standing, self._alarm_at_ms = Standing.UNCHALLENGED, None
-        if len(self._voters.intersection(testimonies)) < majority(len(self._voters)):
+        if len(self.voters.intersection(testimonies)) < majority(len(self.voters)):
             return False
         self._may_serve.resolve(None)
         if verdict.support is not Support.PROVEN and not self.connected.issubset(testimonies):
@@ -194,7 +195,7 @@ class Comparison:
         is_repeated = verdict == self._adverse_verdict
         self._adverse_verdict = verdict
         self._findings.standing = Standing.OUTVOTED
-        standings = {testimonies[peer].standing for peer in verdict.agreeing & self._voters}
+        standings = {testimonies[peer].standing for peer in verdict.agreeing & self.voters}
         if is_repeated and standings == {Standing.UNDECIDED}:
             revision = testimonies[self._own_id].keys.revision
             self._findings.concede(verdict.agreeing, revision, is_proven=verdict.support is Support.PROVEN)
@@ -213,7 +214,7 @@ class Comparison:
         """
         service = self._service
         self._ask_to_check(testimonies)
-        of_voters = {peer: said for peer, said in testimonies.items() if peer in self._voters}
+        of_voters = {peer: said for peer, said in testimonies.items() if peer in self.voters}
         if not self._is_patience_over() or not _do_keys_differ(of_voters):
             return
         if not is_alarm_raised(service):
@@ -227,7 +228,7 @@ class Comparison:
 
     def _face_different_tables(self, testimonies: Testimonies) -> bool:
         """Waits a while for the voters that have not answered; returns True once it has logged a warning."""
-        if not self._is_patience_over() and not self._voters.issubset(testimonies):
+        if not self._is_patience_over() and not self.voters.issubset(testimonies):
             return False
         self._service.host.log(
             "warn",

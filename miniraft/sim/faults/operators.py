@@ -68,6 +68,19 @@ class Operators:
         servers = self._world.all_servers
         return [servers[member_id] for member_id in self.model.newest.members if servers[member_id].is_lost]
 
+    def remove_lost(self) -> None:
+        """Asks once for the removal of a lost member, unless another request is pending."""
+        running = [server for server in self._world.servers if server.is_serving]
+        if self.lost and running and not self.pending_requests:
+            request = MemberRemoveRequest(ID=self.lost[0].member_id)
+            self._clients.start(self._request(request, self._random.choice(running)))
+
+    async def _request(self, request: ChangeRequest, server: SimServer) -> None:
+        self.pending_requests += 1
+        answer = await self._clients.ask(request, server, timeout_us=_TIMEOUT_US[1])
+        self.pending_requests -= 1
+        self._check(request, answer)
+
     async def _change_members(self) -> None:
         while await self._clients.pause(*self._world.options.operator_think_us):
             running = [server for server in self._world.servers if server.is_serving]

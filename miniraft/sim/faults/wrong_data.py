@@ -14,6 +14,7 @@ any check has run. It votes, leads and sends snapshots like any other.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.member.maintenance.alarms import CORRUPT
@@ -25,7 +26,7 @@ from miniraft.storage.keyspace.encoding import is_tombstone
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
     from random import Random
 
     from miniraft.sim.cluster.server import SimServer
@@ -82,27 +83,44 @@ class WrongData:
 
         Returns False if no member is left from which the others could copy the right data.
         """
-        if self._wait(lambda: not self._wrong(), _OPERATOR_AFTER_US):
-            return not self._simulation.verdicts.have_all_voters_been_wrong
+        is_repaired = self._wait(lambda: not self._wrong(), _OPERATOR_AFTER_US) or self._replace_keyspaces()
+        if not is_repaired or self._simulation.verdicts.have_all_voters_been_wrong:
+            return False
+        # A lost voter might have other data, so the alarm may stay until it is removed.
+        operators = self._simulation.operators
+        self._wait(
+            lambda: not (operators.lost and _has_alarm(self._world.servers)),
+            _OPERATOR_LIMIT_US,
+            operators.remove_lost,
+        )
+        return True
+
+    def _replace_keyspaces(self) -> bool:
+        """Lets each wrong member copy a right one; returns whether all of them could."""
         self._world.trace.add("faults", "an operator sets the wrong keyspaces aside")
         for server in self._wrong():
             server.must_copy_from = frozenset(
                 other.member_id for other in self._simulation.members if not other.persistence.has_wrong_data
             )
             server.crash(power_loss=False, reason="to set its keyspace aside")
-        is_repaired = self._wait(lambda: not self._wrong(), _OPERATOR_LIMIT_US)
-        return is_repaired and not self._simulation.verdicts.have_all_voters_been_wrong
+        return self._wait(lambda: not self._wrong(), _OPERATOR_LIMIT_US)
 
     def _wrong(self) -> list[SimServer]:
         return [server for server in self._simulation.members if server.persistence.has_wrong_data]
 
-    def _wait(self, condition: Callable[[], bool], limit_us: int) -> bool:
-        """Runs the cluster, and restarts its members, until a condition holds; returns whether it does."""
+    def _wait(
+        self, condition: Callable[[], bool], limit_us: int, act: Callable[[], None] = lambda: None
+    ) -> bool:
+        """Runs the cluster, and restarts its members, until a condition holds; returns whether it does.
+
+        `act` is what an operator does meanwhile, again and again.
+        """
         scheduler = self._world.scheduler
         until_us = scheduler.now_us + limit_us
         while not condition() and scheduler.now_us < until_us:
             self._simulation.servers.start_all()
             self._simulation.operators.move_all()
+            act()
             scheduler.run_until(scheduler.now_us + _STEP_US)
         return condition()
 
@@ -115,6 +133,8 @@ class WrongData:
         if len(voters) < len(voter_ids) or len(voters) <= majority(len(voters)) or simulation.has_lost_quorum:
             return
         if not self._wait(lambda: all(map(_is_quiet_witness, voters)), _QUIET_US):
+            if any(server.process is not None and server.process.check.is_postponed for server in voters):
+                return  # until the next write, and the clients have stopped writing
             waiting = [server.name for server in voters if not _is_quiet_witness(server)]
             raise Violation(f"corruption checks: in a healthy cluster, {waiting} do not finish their checks")
         victim = self._random.choice(voters)
@@ -131,9 +151,7 @@ class WrongData:
         network.heal()
 
     def _watch_repair(self, victim: SimServer, checker: SimServer, voters: list[SimServer]) -> None:
-        def has_alarm() -> bool:
-            return any(server.member is not None and server.member.alarms.has(CORRUPT) for server in voters)
-
+        has_alarm = partial(_has_alarm, voters)
         wrong_process = victim.process
         if checker.process is not None:
             checker.process.compare_data()
@@ -168,6 +186,10 @@ class WrongData:
                     server.persistence.commit_and_crash()
                 return True
         return False
+
+
+def _has_alarm(servers: Iterable[SimServer]) -> bool:
+    return any(server.member is not None and server.member.alarms.has(CORRUPT) for server in servers)
 
 
 def _is_quiet_witness(server: SimServer) -> bool:

@@ -302,6 +302,23 @@ def test_copies_become_witnesses_once_all_voters_agree():
     assert all(node.member.provenance.is_witness for node in cluster.nodes)
 
 
+@pytest.mark.parametrize("alarmed", [(), NO_MAJORITY], ids=["quiet", "alarm"])
+def test_copies_become_witnesses_and_end_the_alarm_once_the_absent_voter_is_removed(alarmed):
+    cluster = cluster_with("aaa")
+    first, second, lost = cluster.nodes
+    cluster.down = {lost}
+    if alarmed:
+        cluster.run(first.service.propose(RequestKind.ALARM, alarm_request(UNKNOWN_MEMBER, CORRUPT)))
+    note_copy(first, second)
+    cluster.tick(2 * SECOND)
+    assert not any(node.member.provenance.is_witness for node in (first, second))
+    assert alarms(cluster) == alarmed
+    first.change_members("remove", kind="REMOVE", member_id=lost.member.member_id)
+    cluster.tick(3 * SECOND)
+    assert all(node.member.provenance.is_witness for node in (first, second))
+    assert alarms(cluster) == ()
+
+
 def test_a_verdict_about_an_earlier_keyspace_is_dropped():
     cluster = cluster_with("aax")
     first, _, odd = cluster.nodes
