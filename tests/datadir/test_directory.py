@@ -35,25 +35,6 @@ def test_the_log_may_live_elsewhere(tmp_path):
     directory.release()
 
 
-def test_a_dispute_outlasts_a_restart_but_not_the_keyspace(tmp_path):
-    directory = DataDirectory(tmp_path)
-    directory.open_keyspace().close()
-    assert not directory.is_keyspace_disputed()
-    directory.keep()
-    directory.keep_disputed_keyspace()
-    directory.release()
-
-    directory = DataDirectory(tmp_path)
-    assert directory.is_keyspace_disputed()
-    directory.store_file.unlink()
-    assert not directory.is_keyspace_disputed()
-    directory.open_keyspace().close()
-    assert not directory.is_keyspace_disputed()
-    directory.end_dispute()
-    assert (directory.snapshots / layout.DIFFERING_NAME).exists(), "it is the only name of the old data"
-    directory.release()
-
-
 @pytest.mark.real_time
 def test_a_signal_while_a_thread_creates_the_keyspace_leaves_none(tmp_path, monkeypatch):
     """Opened after its removal, it would come back without tables, and the next start would fail."""

@@ -57,11 +57,13 @@ class Comparisons:
     def start_periodic(self) -> None:
         """Starts the work with the peers, the check of compactions, and that of --corrupt-check-time."""
         config, check = self._config, self._check
-        when_due = partial(check.check_when_due, seeks_confirmation=config.feature("InitialCorruptCheck"))
+        is_disputed = self._directory.is_keyspace_disputed()
+        seeks_confirmation = is_disputed or config.feature("InitialCorruptCheck")
+        when_due = partial(check.check_when_due, seeks_confirmation=seeks_confirmation)
         self._start("the wait for a verdict on the data", check.wait_for_defeat)
         self._start("sending the results of corruption checks", check.send_notices)
         self._start("the check of the data after a copy or a request", when_due)
-        if self._directory.is_keyspace_disputed():
+        if is_disputed:
             self._start("the wait for the end of a dispute", self._end_dispute_once_confirmed)
         if config.corrupt_check_time_seconds:
             self._repeat("the check for corruption", config.corrupt_check_time_seconds, check.compare_data)
@@ -100,9 +102,9 @@ class Comparisons:
     def _stop_in_dispute(self, dispute: DataDisputed) -> None:
         """Stops the member, and marks its keyspace for the later starts."""
         try:
-            self._directory.keep_disputed_keyspace()
+            self._directory.begin_dispute()
         except OSError as error:
-            message = "cannot keep the keyspace under a second name"
+            message = "cannot protect the keyspace from the snapshots of the leader"
             fix = "copy member/snap/db before you start this member again"
             log.event("warn", message, cause="data-differs", error=str(error), fix=fix)
         self._node.fail(dispute.advice)

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 import time
 from contextlib import closing
 from functools import partial
@@ -34,6 +35,7 @@ from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually, retry_until, run_with_timeout, until
+from tests.tools.migrate.snapshot.conftest import etcdutl_py
 from tests.tools.open.opened import Opened
 
 pytestmark = pytest.mark.real_time
@@ -216,20 +218,29 @@ def test_a_process_replaces_a_keyspace_that_differs_and_keeps_the_old_file(tmp_p
         odd.call("KV/Put", PutRequest(key=b"later"), PutResponse)
 
 
+def dispute_mark(member):
+    return member.data / "member/snap/db.disputed"
+
+
+def restart_with_wrong_values(members, words):
+    """Stops all members, gives all but the first a wrong value, and starts them."""
+    for member in members:
+        stop(member)
+    for member, word in zip(members[1:], words, strict=True):
+        spoil(member, word)
+    start_all(members)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("words", [(b"wrong", b"wrong"), (b"wrong", b"other")], ids=["stopped", "alarm"])
 def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path, words):
     with Processes(tmp_path) as processes:
         right, *wrong = members = three_with_the_right_value(processes)
-        for member in members:
-            stop(member)
-        for member, word in zip(wrong, words, strict=True):
-            spoil(member, word)
-        start_all(members)
+        restart_with_wrong_values(members, words)
         if words[0] == words[1]:
             assert right.process.wait(PATIENCE_SECONDS) == 1
             assert "monitoring.md#if-no-majority-agrees" in right.log_since_start()
-            assert b"the right value" in (right.data / "member/snap/db.differing").read_bytes()
+            assert dispute_mark(right).exists()
         else:
             retry_until(lambda: alarms(right), right.log)
 
@@ -237,6 +248,7 @@ def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path,
             stop(member)
         for member in wrong:
             keyspace_file(member.data).rename(tmp_path / f"{member.name}.db")
+        dispute_mark(right).unlink(missing_ok=True)
         for member in members:
             if member.process.poll() is not None:
                 member.start(initial_cluster(*members))
@@ -244,38 +256,51 @@ def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path,
         for member in members:
             assert retry_until(member.keys, member.log) == RIGHT
         right.call("KV/Put", PutRequest(key=b"later"), PutResponse)
-        until(lambda: not (right.data / "member/snap/db.differing").exists(), "the end of the dispute")
 
 
 @pytest.fixture
-def far_behind(tmp_path):
-    """Three members. The first has exited as the only one with the right value, and has missed 30 writes."""
+def in_dispute(tmp_path):
+    """Three members. The first has exited as the only one with the right value."""
     with Processes(tmp_path) as processes:
-        right, *wrong = members = three_with_the_right_value(processes)
-        for member in members:
-            stop(member)
-        for member in wrong:
-            spoil(member, b"wrong")
-        start_all(members, "--snapshot-count=10", "--snapshot-catchup-entries=1")
-        assert right.process.wait(PATIENCE_SECONDS) == 1
-        write = partial(wrong[0].call, "KV/Put", PutRequest(key=b"later", value=b"write"), PutResponse)
-        for _ in range(30):
-            retry_until(write, wrong[0].log)
-            for member in wrong:  # makes it commit its keyspace, which lets it cut its log
-                retry_until(partial(member.call, "Maintenance/Hash", HashRequest(), HashResponse), member.log)
+        members = three_with_the_right_value(processes)
+        restart_with_wrong_values(members, (b"wrong", b"wrong"))
+        assert members[0].process.wait(PATIENCE_SECONDS) == 1
         yield members
 
 
+@pytest.fixture
+def far_behind(in_dispute):
+    """The same, after the other two have written more than their logs keep."""
+    _, *wrong = in_dispute
+    for member in wrong:
+        stop(member)
+        member.start(
+            initial_cluster(*in_dispute), "new", "--snapshot-count=10", "--snapshot-catchup-entries=1"
+        )
+    write = partial(wrong[0].call, "KV/Put", PutRequest(key=b"later", value=b"write"), PutResponse)
+    for _ in range(30):
+        retry_until(write, wrong[0].log)
+        for member in wrong:  # makes it commit its keyspace, which lets it cut its log
+            retry_until(partial(member.call, "Maintenance/Hash", HashRequest(), HashResponse), member.log)
+    return in_dispute
+
+
 @pytest.mark.slow
-def test_a_restart_far_behind_does_not_replace_a_disputed_keyspace(far_behind, tmp_path):
+def test_no_restart_far_behind_replaces_a_disputed_keyspace(far_behind, tmp_path):
     right, *wrong = far_behind
-    for _ in range(2):  # as a supervisor does
+
+    def assert_exits_again():
         right.start(initial_cluster(*far_behind))
         assert right.process.wait(PATIENCE_SECONDS) == 1
         last_line = json.loads(right.log_since_start().splitlines()[-1])
         assert "the leader's snapshot would replace it" in last_line["error"]
         assert last_line["cause"] == "data-differs"
         assert "monitoring.md#if-no-majority-agrees" in last_line["fix"]
+
+    assert_exits_again()
+    shutil.copytree(right.data.rename(tmp_path / "old disk"), right.data)
+    assert etcdutl_py("defrag", "--data-dir", right.data).returncode == 0
+    assert_exits_again()
 
     # As the manual says, another member's log brings the right data up to date.
     last = PutRequest(key=b"last")  # its record in the log proves that the earlier writes are committed
@@ -288,9 +313,23 @@ def test_a_restart_far_behind_does_not_replace_a_disputed_keyspace(far_behind, t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["db", "db.differing"])
-def test_a_dispute_ends_when_an_operator_removes_one_name_of_the_keyspace(far_behind, name):
+@pytest.mark.parametrize("name", ["db", "db.disputed"])
+def test_a_dispute_ends_when_an_operator_removes_the_keyspace_or_its_mark(far_behind, name):
     disputed, other, _ = far_behind
     keyspace_file(disputed.data).with_name(name).unlink()
     disputed.start(initial_cluster(*far_behind))
     assert retry_until(disputed.keys, disputed.log) == other.keys()
+    assert not dispute_mark(disputed).exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_checked", ["true", "false"])
+def test_a_dispute_ends_by_itself_once_all_members_have_the_same_data(in_dispute, is_checked):
+    right, *wrong = in_dispute
+    for member in wrong:
+        stop(member)
+    for member in wrong:
+        keyspace_file(member.data).unlink()
+    start_all(in_dispute, f"--feature-gates=InitialCorruptCheck={is_checked}")
+    until(lambda: not dispute_mark(right).exists(), right.log)
+    assert [retry_until(member.keys, member.log) for member in in_dispute] == [RIGHT] * 3
