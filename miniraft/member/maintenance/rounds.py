@@ -44,6 +44,7 @@ class Round:
         self._committed = service.member.raft.committed
         self._own: Testimony | None = None
         self._heard: dict[int, Testimony] = {}
+        self._heard_at: dict[int, int] = {}  # the last entry that each peer had applied when it answered
         self._may_ask: InlineFuture[None] = InlineFuture()
 
     @property
@@ -61,7 +62,25 @@ class Round:
             return {}
         own = own._replace(is_witness=provenance.is_witness, copied_to=provenance.copied_to)
         others = {peer: said for peer, said in self._heard.items() if is_comparable(own.keys, said.keys)}
+        for peer in self._outdated_peers():
+            others.pop(peer, None)
         return {self._member.member_id: own, **others}
+
+    def _outdated_peers(self) -> list[int]:
+        """Returns the peers whose tables differed from this member's only before another peer agreed with it.
+
+        The fault may have been this member's own. Say it has a wrong password for a user, whom entry 12
+        deletes. A peer that answers at entry 11 differs from it, and one that answers at entry 12 agrees. Yet
+        nothing is wrong with the first peer, as its next answer shows.
+        """
+        own = self._own
+        if own is None:
+            return []
+        with_own_keys = {peer: said.tables for peer, said in self._heard.items() if said.keys == own.keys}
+        agreeing = {peer for peer, tables in with_own_keys.items() if tables == own.tables}
+        agreed_at = max((self._heard_at[peer] for peer in agreeing), default=0)
+        differing = [peer for peer, tables in with_own_keys.items() if tables not in (None, own.tables)]
+        return [peer for peer in differing if self._heard_at[peer] < agreed_at]
 
     async def run(self, peers: Collection[int]) -> None:
         """Returns once each peer has answered or failed to. Raises EtcdError, FailedAssertion."""
@@ -74,6 +93,7 @@ class Round:
         self._service.host.call_later(_WAIT_FOR_WRITES_MS, lambda: self._may_ask.resolve(None))
         with closing(history):
             await run_all(self._hash_own(history), self._ask_all(peers, history))
+            await self._ask_all(self._outdated_peers(), history)
 
     async def _hash_own(self, history: TableHistory) -> None:
         host = self._service.host
@@ -98,7 +118,7 @@ class Round:
         if answer is None:
             self.has_slow_peer |= host.now_ms() >= until_ms and host.connected_since_ms(peer) is not None
         elif testimony := await self._align(answer, history):
-            self._heard[peer] = testimony
+            self._heard[peer], self._heard_at[peer] = testimony, answer.first_index
             if self._own is not None:
                 self._on_testimony(self)
 

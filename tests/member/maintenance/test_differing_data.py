@@ -15,7 +15,13 @@ from miniraft.member.maintenance.corruption_checks import DataCheck, check_perio
 from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.member.maintenance.witnesses import Provenance
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
-from miniraft.pb.rpc_pb2 import AlarmRequest, CompactionRequest, PutRequest
+from miniraft.pb.rpc_pb2 import (
+    AlarmRequest,
+    CompactionRequest,
+    DeleteRangeRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+)
 from tests.member.driven import DrivenCluster, complete, error_of
 from tests.member.harness import TICK_MS, entries_for, put
 
@@ -537,3 +543,39 @@ def test_leases_are_compared_while_they_change(is_wrong):
         cluster.tick()
     assert (checked.result(), fates(cluster)) == (True, "aax" if is_wrong else "aaa")
     assert bool(logged(leader, "error")) == is_wrong
+
+
+@pytest.mark.parametrize(("wrong", "revoked", "expected"), [(0, 7, "aaa"), (2, 8, "aax")])
+def test_a_peer_that_differed_before_another_agreed_is_asked_again(wrong, revoked, expected):
+    """The third member answers before a revocation, and the second after it. One has a lease too many."""
+    cluster = cluster_with("aaa")
+    leader, slow, _ = cluster.nodes
+    cluster.nodes[wrong].member.keyspace.leases.grant(7, 600)
+    answer = slow.service.answer_peer
+
+    async def answer_later(*question):
+        await slow.driver.sleep(8 * TICK_MS)
+        return await answer(*question)
+
+    slow.service.answer_peer = answer_later
+    _, checked = begin(cluster, leader)
+    cluster.tick(3)
+    cluster.run(
+        leader.service.propose(RequestKind.LEASE_REVOKE, LeaseRevokeRequest(ID=revoked).SerializeToString())
+    )
+    blamed = []  # by the end of this check, since a later one would find the third member too
+    checked.when_done(lambda: blamed.extend(line["differing"] for line in logged(leader, "error")))
+    cluster.tick(3 * SECOND)
+    assert (checked.result(), fates(cluster)) == (True, expected)
+    assert blamed == ([["n3"]] if "x" in expected else [])
+
+
+def test_a_check_of_an_emptied_keyspace_waits_for_the_next_write():
+    cluster = with_passwords("aax")
+    leader = cluster.nodes[0]
+    everything = DeleteRangeRequest(key=b"\0", range_end=b"\0")
+    cluster.run(leader.service.propose(RequestKind.DELETE_RANGE, everything.SerializeToString()))
+    assert outcomes(cluster) == "aaa"
+    cluster.run(leader.service.propose(RequestKind.PUT, put(b"new")))
+    cluster.tick(3 * SECOND)
+    assert fates(cluster) == "aax"
