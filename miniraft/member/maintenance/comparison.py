@@ -74,7 +74,8 @@ class Comparison:
                 if latest.is_ambiguous:
                     self.is_postponed = True
                     return False
-                if (testimonies := latest.testimonies()) and await self._conclude(testimonies):
+                is_over = (testimonies := latest.testimonies()) and await self._conclude(testimonies)
+                if is_over and not latest.outdated_peers():  # such a peer may still differ
                     return True
             except EtcdError as error:
                 host.log("debug", "could not compare the data with other members", error=error.message)

@@ -62,11 +62,11 @@ class Round:
             return {}
         own = own._replace(is_witness=provenance.is_witness, copied_to=provenance.copied_to)
         others = {peer: said for peer, said in self._heard.items() if is_comparable(own.keys, said.keys)}
-        for peer in self._outdated_peers():
+        for peer in self.outdated_peers():
             others.pop(peer, None)
         return {self._member.member_id: own, **others}
 
-    def _outdated_peers(self) -> list[int]:
+    def outdated_peers(self) -> list[int]:
         """Returns the peers whose tables differed from this member's only before another peer agreed with it.
 
         The fault may have been this member's own. Say it has a wrong password for a user, whom entry 12
@@ -93,7 +93,6 @@ class Round:
         self._service.host.call_later(_WAIT_FOR_WRITES_MS, lambda: self._may_ask.resolve(None))
         with closing(history):
             await run_all(self._hash_own(history), self._ask_all(peers, history))
-            await self._ask_all(self._outdated_peers(), history)
 
     async def _hash_own(self, history: TableHistory) -> None:
         host = self._service.host
@@ -105,10 +104,18 @@ class Round:
         self._own = Testimony(hashed, history.first)
         self._on_testimony(self)
         self._may_ask.resolve(None)
+        await self._ask_outdated(history)
 
     async def _ask_all(self, peers: Collection[int], history: TableHistory) -> None:
+        async def ask(peer: int) -> None:
+            await self._ask(peer, history)
+            await self._ask_outdated(history)  # now, because another peer may hang
+
         await self._may_ask
-        await run_all(*(self._ask(peer, history) for peer in peers))
+        await run_all(*map(ask, peers))
+
+    async def _ask_outdated(self, history: TableHistory) -> None:
+        await run_all(*(self._ask(peer, history) for peer in self.outdated_peers()))
 
     async def _ask(self, peer: int, history: TableHistory) -> None:
         service, host = self._service, self._service.host

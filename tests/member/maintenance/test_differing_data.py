@@ -545,19 +545,29 @@ def test_leases_are_compared_while_they_change(is_wrong):
     assert bool(logged(leader, "error")) == is_wrong
 
 
+def answer_slowly(node):
+    answer = node.service.answer_peer
+
+    async def answer_later(*question):
+        await node.driver.sleep(8 * TICK_MS)
+        return await answer(*question)
+
+    node.service.answer_peer = answer_later
+
+
+def write_for(cluster, ticks):
+    for _ in range(ticks):
+        cluster.run(cluster.nodes[0].service.propose(RequestKind.PUT, put(b"more")))
+        cluster.tick()
+
+
 @pytest.mark.parametrize(("wrong", "revoked", "expected"), [(0, 7, "aaa"), (2, 8, "aax")])
 def test_a_peer_that_differed_before_another_agreed_is_asked_again(wrong, revoked, expected):
     """The third member answers before a revocation, and the second after it. One has a lease too many."""
     cluster = cluster_with("aaa")
     leader, slow, _ = cluster.nodes
     cluster.nodes[wrong].member.keyspace.leases.grant(7, 600)
-    answer = slow.service.answer_peer
-
-    async def answer_later(*question):
-        await slow.driver.sleep(8 * TICK_MS)
-        return await answer(*question)
-
-    slow.service.answer_peer = answer_later
+    answer_slowly(slow)
     _, checked = begin(cluster, leader)
     cluster.tick(3)
     cluster.run(
@@ -568,6 +578,36 @@ def test_a_peer_that_differed_before_another_agreed_is_asked_again(wrong, revoke
     cluster.tick(3 * SECOND)
     assert (checked.result(), fates(cluster)) == (True, expected)
     assert blamed == ([["n3"]] if "x" in expected else [])
+
+
+def test_a_check_goes_on_if_the_second_question_fails():
+    cluster = with_passwords("aax")
+    leader, slow, wrong = cluster.nodes
+    answer_slowly(slow)
+    answer, questions = wrong.service.answer_peer, []
+
+    async def answer_last_and_then_fail_once(*question):
+        questions.append(question)
+        if len(questions) == 2:
+            raise PeerUnreachableError("broken")
+        answered = await answer(*question)
+        await wrong.driver.sleep(2 * SECOND * TICK_MS)
+        return answered
+
+    wrong.service.answer_peer = answer_last_and_then_fail_once
+    begin(cluster, leader)
+    write_for(cluster, 15 * SECOND)
+    assert fates(cluster) == "aax"
+
+
+def test_the_second_question_does_not_wait_for_a_peer_that_hangs():
+    cluster = with_passwords("aaaax")
+    leader, slow, hanging, *_ = cluster.nodes
+    answer_slowly(slow)
+    hanging.service.answer_peer = never_answer
+    begin(cluster, leader)
+    write_for(cluster, 2 * SECOND)
+    assert fates(cluster) == "aaaax"
 
 
 def test_a_check_of_an_emptied_keyspace_waits_for_the_next_write():

@@ -241,6 +241,7 @@ def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path,
             assert right.process.wait(PATIENCE_SECONDS) == 1
             assert "monitoring.md#if-no-majority-agrees" in right.log_since_start()
             assert dispute_mark(right).exists()
+            assert b"the right value" in (right.data / "member/snap/db.differing").read_bytes()
         else:
             retry_until(lambda: alarms(right), right.log)
 
