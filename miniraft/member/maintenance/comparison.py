@@ -54,7 +54,6 @@ class Comparison:
         self.copy_count = 0
         # Of all rounds
         self.are_tables_open = are_tables_open
-        self.is_postponed = False  # until the next write, because the hash is ambiguous
         self._askers: set[int] = set()
         self._has_seen_difference = False
         self._alarm_at_ms: int | None = None
@@ -71,9 +70,6 @@ class Comparison:
         while peers := self._begin_round():
             try:
                 latest = await self._collect(peers)
-                if latest.is_ambiguous:
-                    self.is_postponed = True
-                    return False
                 is_over = (testimonies := latest.testimonies()) and await self._conclude(testimonies)
                 if is_over and not latest.outdated_peers():  # such a peer may still differ
                     return True

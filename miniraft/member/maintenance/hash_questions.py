@@ -3,7 +3,8 @@
 Each step asserts what the comparison assumes of a hash. One for the wrong revision would differ from the
 others although the data is intact, and on all members alike.
 
-An `AmbiguousHash` is neither compared nor sent, so the checks pass over a revision that has one.
+An `AmbiguousHash` is neither compared nor sent, so the checks pass over a compaction that has one. The hash of
+the current data is never ambiguous.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _CATCH_UP_MS, _CATCH_UP_POLL_MS = 1000, 20  # the wait for entries that the othe
 _STEP_REVISIONS = 1000  # takes about a millisecond
 _PEER_STEP_DIVISOR = 4
 _NO_REVISION = -1  # of a notice, so that a member of 0.12.0, which does not know notices, hashes nothing
-_AMBIGUOUS = "the hash at a delete that emptied the keyspace cannot be compared"
+_AMBIGUOUS = "the hash of a compaction that left no keys cannot be compared"
 
 
 class FailedAssertion(Exception):

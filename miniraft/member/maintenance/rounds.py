@@ -16,7 +16,6 @@ from miniraft.member.maintenance.hash_questions import (
 )
 from miniraft.member.maintenance.table_hashes import TableHistory
 from miniraft.member.maintenance.witnesses import Testimony
-from miniraft.storage.keyspace.hashes import AmbiguousHash
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Coroutine
@@ -47,18 +46,13 @@ class Round:
         self._heard_at: dict[int, int] = {}  # the last entry that each peer had applied when it answered
         self._may_ask: InlineFuture[None] = InlineFuture()
 
-    @property
-    def is_ambiguous(self) -> bool:
-        """Whether this member's revision has a hash by which members cannot be compared."""
-        return self._own is not None and isinstance(self._own.keys, AmbiguousHash)
-
     def testimonies(self) -> dict[int, Testimony]:
         """Returns this member's testimony and those that can be compared with it, by member id.
 
         There are none if a snapshot has replaced the keyspace, because they are about data that is gone.
         """
         own, provenance = self._own, self._member.provenance
-        if own is None or self.is_ambiguous or self._member.keyspace is not self._keyspace:
+        if own is None or self._member.keyspace is not self._keyspace:
             return {}
         own = own._replace(is_witness=provenance.is_witness, copied_to=provenance.copied_to)
         others = {peer: said for peer, said in self._heard.items() if is_comparable(own.keys, said.keys)}

@@ -6,8 +6,7 @@ and its keyspace is *disputed*: no snapshot replaces it until an operator has de
 members have confirmed it after all.
 
 A start goes on as soon as a majority agrees. If too few members answer, it serves about three seconds later,
-and keeps asking. A new cluster and a cluster of one member skip the check. So does a cluster whose last write
-deleted its last key after a compaction: as in etcd, the hash of that revision is ambiguous.
+and keeps asking. A new cluster and a cluster of one member skip the check.
 """
 
 from __future__ import annotations

@@ -23,7 +23,6 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.quorum import majority
 from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.encoding import is_tombstone
-from miniraft.storage.keyspace.hashes import AmbiguousHash
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -133,10 +132,7 @@ class WrongData:
         voters = [server for server in simulation.members if server.member_id in voter_ids]
         if len(voters) < len(voter_ids) or len(voters) <= majority(len(voters)) or simulation.has_lost_quorum:
             return
-        is_quiet = self._wait(lambda: all(map(_is_quiet_witness, voters)), _QUIET_US)
-        if all(map(_has_ambiguous_hash, voters)):
-            return  # every check then waits for the next write, and the clients have stopped writing
-        if not is_quiet:
+        if not self._wait(lambda: all(map(_is_quiet_witness, voters)), _QUIET_US):
             waiting = [server.name for server in voters if not _is_quiet_witness(server)]
             raise Violation(f"corruption checks: in a healthy cluster, {waiting} do not finish their checks")
         victim = self._random.choice(voters)
@@ -192,10 +188,6 @@ class WrongData:
 
 def _has_alarm(servers: Iterable[SimServer]) -> bool:
     return any(server.member is not None and server.member.alarms.has(CORRUPT) for server in servers)
-
-
-def _has_ambiguous_hash(server: SimServer) -> bool:
-    return server.member is not None and isinstance(server.member.keyspace.hash_kv(0), AmbiguousHash)
 
 
 def _is_quiet_witness(server: SimServer) -> bool:

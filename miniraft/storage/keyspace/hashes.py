@@ -32,9 +32,10 @@ class RevisionHash(NamedTuple):
 
 
 class AmbiguousHash(RevisionHash):
-    """The hash at a delete that emptied a compacted keyspace. Members cannot be compared by it.
+    """The hash of a compaction at a delete that emptied a compacted keyspace. It cannot be compared.
 
-    As in etcd, a compaction at that revision computes another hash than a request does before it.
+    As in etcd, a member that has not compacted there yet computes another hash for the same two revisions.
+    That other hash is an ordinary one: all members with the same data compute it alike.
     """
 
     __slots__ = ()
@@ -102,11 +103,10 @@ class HashWork:
             next(self._search)
         except StopIteration as end:
             keys, _ = end.value
-            is_emptied = not keys and self._has_tombstone()
-            self._is_ambiguous = is_emptied and self.compact_revision > 0
             # A compaction keeps a tombstone at exactly its revision, which then counts like a key.
-            has_keys = bool(keys) or (is_emptied and self._is_of_compaction)
-            self._horizon = self.revision if has_keys else self.compact_revision
+            keeps_only_tombstones = not keys and self._is_of_compaction and self._has_tombstone()
+            self._is_ambiguous = keeps_only_tombstones and self.compact_revision > 0
+            self._horizon = self.revision if keys or keeps_only_tombstones else self.compact_revision
 
     def _has_tombstone(self) -> bool:
         first, end = revision_key(self.revision), revision_key(self.revision + 1)

@@ -203,18 +203,34 @@ def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
 
 @pytest.mark.parametrize("name", CHECKS)
 @pytest.mark.parametrize("ahead", [(1,), (2,), (1, 2), (2, 3)], ids=str)
-def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
+@pytest.mark.parametrize("have_written_since", [False, True])
+def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead, have_written_since):
+    """The members that are not ahead catch up only once the check waits for them."""
     cluster = ComparingMembers(0)
     cluster.log = []
+    later_entries = [partial(compact, revision=3), *([partial(put, key=b"k")] if have_written_since else [])]
     for member_id, node in cluster.members.items():
         keyspace = node.member.keyspace
         put(keyspace, b"k")
         compact(keyspace, 2)
         delete(keyspace, b"k")
-        if member_id in ahead:
-            compact(keyspace, 3)
+        for entry in later_entries if member_id in ahead else ():
+            entry(keyspace)
+            node.member.raft.committed = node.position.index = node.position.index + 1
     assert len({node.member.keyspace.hash_kv(3) for node in cluster.members.values()}) == 2, "as in etcd"
-    assert cluster.run(CHECKS[name](cluster.members[1]))[1] is None
+
+    def release_log_before(wait):
+        def release_and_wait(*arguments):
+            cluster.log = later_entries
+            return wait(*arguments)
+
+        return release_and_wait
+
+    checking = cluster.members[1]
+    checking.host.sleep = release_log_before(cluster.sleep)
+    checking.read_index = release_log_before(checking.read_index)
+    assert cluster.run(CHECKS[name](checking)) == (True if name == "all data" else None, None)
+    assert not any(node.findings.unsent for node in cluster.members.values())
 
 
 def test_a_member_starts_although_a_compacted_snapshot_replaces_what_it_hashes():

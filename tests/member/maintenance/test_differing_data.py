@@ -610,12 +610,35 @@ def test_the_second_question_does_not_wait_for_a_peer_that_hangs():
     assert fates(cluster) == "aaaax"
 
 
-def test_a_check_of_an_emptied_keyspace_waits_for_the_next_write():
-    cluster = with_passwords("aax")
-    leader = cluster.nodes[0]
+def delete_all_keys(cluster, *, compacts):
+    service = cluster.nodes[0].service
     everything = DeleteRangeRequest(key=b"\0", range_end=b"\0")
-    cluster.run(leader.service.propose(RequestKind.DELETE_RANGE, everything.SerializeToString()))
-    assert outcomes(cluster) == "aaa"
-    cluster.run(leader.service.propose(RequestKind.PUT, put(b"new")))
-    cluster.tick(3 * SECOND)
-    assert fates(cluster) == "aax"
+    cluster.run(service.propose(RequestKind.DELETE_RANGE, everything.SerializeToString())).result()
+    if compacts:
+        compaction = CompactionRequest(revision=service.revision)
+        cluster.run(service.propose(RequestKind.COMPACT, compaction.SerializeToString())).result()
+    cluster.tick(4)
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+@pytest.mark.parametrize("passwords", ["aaa", "aax"])
+def test_members_whose_last_write_has_deleted_all_keys_are_compared(passwords, compacts):
+    cluster = with_passwords(passwords)
+    delete_all_keys(cluster, compacts=compacts)
+    assert outcomes(cluster) == passwords
+
+
+def test_the_history_of_deleted_keys_is_compared():
+    cluster = cluster_with("aax")
+    delete_all_keys(cluster, compacts=False)
+    assert outcomes(cluster) == "aax"
+
+
+@both_checks
+@pytest.mark.parametrize("compacts", [False, True])
+def test_a_majority_ends_the_alarm_although_the_last_write_has_deleted_all_keys(compare, compacts):
+    """The alarm refuses writes, so a check that waited for the next one would never end it."""
+    cluster = cluster_with("aaa")
+    delete_all_keys(cluster, compacts=compacts)
+    cluster.run(cluster.nodes[0].service.propose(RequestKind.ALARM, alarm_request(UNKNOWN_MEMBER, CORRUPT)))
+    assert (outcomes(cluster, compare), alarms(cluster)) == ("aaa", ())
