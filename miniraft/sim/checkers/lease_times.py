@@ -5,6 +5,10 @@
 - Under one working leader, an abandoned lease expires within its TTL, an election timeout and a second.
 
 A leader works if it runs, and reaches a quorum that follows it. That is sampled at short intervals.
+
+A leader notices the loss of its quorum only after half an election timeout, and leases age until then. So a
+quorum that lasts 20 ms, without the member that has the renewal, cuts that member off for 520 ms. Such a
+quorum may lie between two samples, and is therefore also looked for after each step of a leader.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ _SAMPLE_US = 100_000
 _ELECTION_TIMEOUT_US = 1_000_000
 _REVOCATION_US = 1_000_000  # until the leader notices an expiry, and its entry is applied
 _MAX_CUT_OFF_US = 200_000  # a member also needs a moment to learn of a new leader
+_UNNOTICED_LOSS_US = _ELECTION_TIMEOUT_US // 2  # of a leader's quorum
 _AFTER_RESPONSE_US = 300_000  # an expiry so soon after the response was decided before it
 _MAX_LOST_SHARE = 0.05  # of messages; links that lose more may count as cut
 
@@ -37,6 +42,7 @@ class _Renewal:
     server: SimServer
     is_in_time: bool
     cut_off_us: int = 0
+    is_cut_off: bool = False  # when a leader last worked, if that was since the last sample
     is_acknowledged: bool = False  # set by the client
 
     @property
@@ -94,14 +100,25 @@ class LeaseTimeChecker:
         if has_expired and is_kept:
             raise Violation(f"lease {lease_id} expires while its renewal waits")
 
+    def stepped(self, server: SimServer) -> None:
+        """Records which renewals are cut off from this server, if it is a working leader."""
+        if not (self._renewals and server.leads and self._is_working_leader(server)):
+            return
+        followers = [other for other in self._world.servers if self._follows(other, server)]
+        for renewal in self._renewals:
+            renewal.is_cut_off = renewal.server not in followers
+
     def _sample(self) -> None:
         self.start()
         now_us = self._world.scheduler.now_us
         leader = next(filter(self._is_working_leader, self._world.servers), None)
+        if leader is not None:
+            self.stepped(leader)
         for renewal in self._renewals:
             self._used_us[renewal.lease_id] = now_us
-            if leader is not None and not self._follows(renewal.server, leader):
-                renewal.cut_off_us += _SAMPLE_US
+            if renewal.is_cut_off:
+                renewal.cut_off_us += _UNNOTICED_LOSS_US if leader is None else _SAMPLE_US
+                renewal.is_cut_off = False
         if not self._is_steady(leader):
             self._steady_since_us = now_us
         for lease_id, ttl_us in self._ttls_us.items():

@@ -171,6 +171,7 @@ class LeaseChecker(Observer):
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
         """Checks the TTLs of recently changed leases against the log, on a member that has applied it all."""
+        self.times.stepped(server)
         if not self._changed or server.applied_index != self._model.last_index:
             return
         changed, self._changed = self._changed, set()
