@@ -52,3 +52,18 @@ def test_the_lease_may_expire_if_its_renewal_waits_outside_those_quorums(simulat
 def test_the_lease_must_not_expire_if_its_renewal_waits_inside_them(simulation):
     with pytest.raises(Violation, match="expires while its renewal waits"):
         lose_renewal(simulation, is_at_the_cut_off_member=False)
+
+
+@pytest.mark.parametrize("leader_crashes", [False, True])
+def test_that_half_second_does_not_count_once_the_leader_has_crashed(simulation, leader_crashes):
+    other, cut_off, leader = sorted(simulation.members, key=lambda server: server.leads)
+    (lease_id,) = simulation.leases.alive
+    deadline_us = simulation.leases.promised_until_us(lease_id)
+    with simulation.leases.times.renewing(lease_id, cut_off, deadline_us) as renewal:
+        simulation.network.cut(links_between(cut_off, leader))
+        run_for(simulation, seconds=0.199)  # until just before the second sample
+        simulation.network.cut(links_between(other, leader))
+        if leader_crashes:
+            leader.crash(power_loss=False, reason="for the test")
+        run_for(simulation, seconds=0.2)
+    assert renewal.is_guaranteed == leader_crashes

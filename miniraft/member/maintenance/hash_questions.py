@@ -3,8 +3,8 @@
 Each step asserts what the comparison assumes of a hash. One for the wrong revision would differ from the
 others although the data is intact, and on all members alike.
 
-An `AmbiguousHash` is neither compared nor sent, so the checks pass over a compaction that has one. The hash of
-the current data is never ambiguous.
+An `AmbiguousHash` is neither compared nor sent, so the checks pass over a compaction that has one. The hash
+of the current data is never ambiguous.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ class _Renewal:
     server: SimServer
     is_in_time: bool
     cut_off_us: int = 0
-    is_cut_off: bool = False  # when a leader last worked, if that was since the last sample
+    cut_off_from: SimServer | None = None  # the leader that has worked last, since the last sample
     is_acknowledged: bool = False  # set by the client
 
     @property
@@ -106,7 +106,7 @@ class LeaseTimeChecker:
             return
         followers = [other for other in self._world.servers if self._follows(other, server)]
         for renewal in self._renewals:
-            renewal.is_cut_off = renewal.server not in followers
+            renewal.cut_off_from = None if renewal.server in followers else server
 
     def _sample(self) -> None:
         self.start()
@@ -116,9 +116,10 @@ class LeaseTimeChecker:
             self.stepped(leader)
         for renewal in self._renewals:
             self._used_us[renewal.lease_id] = now_us
-            if renewal.is_cut_off:
+            # No lease ages under a leader that has crashed or stepped down, as it does in a transfer.
+            if renewal.cut_off_from is not None and renewal.cut_off_from.leads:
                 renewal.cut_off_us += _UNNOTICED_LOSS_US if leader is None else _SAMPLE_US
-                renewal.is_cut_off = False
+            renewal.cut_off_from = None
         if not self._is_steady(leader):
             self._steady_since_us = now_us
         for lease_id, ttl_us in self._ttls_us.items():
