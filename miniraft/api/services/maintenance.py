@@ -74,7 +74,7 @@ async def hash_kv(call: Call, request: rpc.HashKVRequest) -> rpc.HashKVResponse:
     await call.require_root()
     # As in a range, a negative revision means the current one. etcd hashes nothing, so all members agree.
     revision = max(request.revision, 0)
-    hashed = await hash_keyspace(call.service, revision)
+    hashed = await hash_keyspace(call.service, revision, is_for_client=True)
     return rpc.HashKVResponse(
         # Clients before 3.6 have no `hash_revision`, and take the header's for the one that was hashed.
         header=call.header(None if revision else hashed.revision),

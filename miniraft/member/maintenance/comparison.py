@@ -191,7 +191,7 @@ class Comparison:
         """
         is_repeated = verdict == self._adverse_verdict
         self._adverse_verdict = verdict
-        self._findings.standing = Standing.OUTVOTED
+        self._findings.standing, self._findings.outvoted_among = Standing.OUTVOTED, self.voters
         standings = {testimonies[peer].standing for peer in verdict.agreeing & self.voters}
         if is_repeated and standings == {Standing.UNDECIDED}:
             revision = testimonies[self._own_id].keys.revision

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.tasks import InlineFuture, Signal
 from miniraft.member.maintenance.witnesses import Standing
+from miniraft.member.membership.member_list import voters_of
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -44,10 +45,20 @@ class Findings:
     def __init__(self, member: Member) -> None:
         self._member = member
         self.standing = Standing.UNCHALLENGED
+        self.outvoted_among: frozenset[int] = frozenset()  # the voters when it was last OUTVOTED
         self.askers: set[int] = set()  # the peers that have asked for a check which has not begun yet
         self.defeat: InlineFuture[DataDiffers | DataDisputed] = InlineFuture()  # why it has to stop
         self.unsent: dict[int, HashNotice] = {}  # by receiver
         self.has_unsent = Signal()
+
+    def standing_for_peers(self) -> Standing:
+        """Returns what this member reports. A majority among other voters than today's no longer counts.
+
+        A round may wait long for a peer. Meanwhile, all who have outvoted this member may be removed.
+        """
+        voters = {voter.id for voter in voters_of(self._member.cluster.members())}
+        is_outdated = self.standing is Standing.OUTVOTED and self.outvoted_among != voters
+        return Standing.UNCHALLENGED if is_outdated else self.standing
 
     def send(self, receiver: int, notice: HashNotice) -> None:
         """Queues a notice in place of an earlier one, but never a request in place of a verdict."""

@@ -2,9 +2,6 @@
 
 Each step asserts what the comparison assumes of a hash. One for the wrong revision would differ from the
 others although the data is intact, and on all members alike.
-
-An `AmbiguousHash` is neither compared nor sent, so the checks pass over a compaction that has one. The hash
-of the current data is never ambiguous.
 """
 
 from __future__ import annotations
@@ -13,12 +10,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from miniraft.errors import Code, Compacted, EtcdError, ServerStopped, error_from
+from miniraft.errors import Code, EtcdError, ServerStopped, error_from
 from miniraft.member.host import HASH_KEYSPACE
 from miniraft.member.maintenance.table_hashes import TableHashes, hash_tables
 from miniraft.member.maintenance.witnesses import Standing, Testimony
 from miniraft.pb import peer_pb2
-from miniraft.storage.keyspace.hashes import AmbiguousHash, RevisionHash
+from miniraft.storage.keyspace.hashes import RevisionHash
 from miniraft.storage.steps import STEP_BYTES
 
 if TYPE_CHECKING:
@@ -30,7 +27,6 @@ _CATCH_UP_MS, _CATCH_UP_POLL_MS = 1000, 20  # the wait for entries that the othe
 _STEP_REVISIONS = 1000  # takes about a millisecond
 _PEER_STEP_DIVISOR = 4
 _NO_REVISION = -1  # of a notice, so that a member of 0.12.0, which does not know notices, hashes nothing
-_AMBIGUOUS = "the hash of a compaction that left no keys cannot be compared"
 
 
 class FailedAssertion(Exception):
@@ -52,7 +48,9 @@ def assert_revision(hashed: RevisionHash, lowest: int, highest: int) -> None:
         raise FailedAssertion(f"expected a hash at revision {expected}, but got {hashed}")
 
 
-async def hash_keyspace(service: Service, revision: int, *, is_for_peer: bool = False) -> RevisionHash:
+async def hash_keyspace(
+    service: Service, revision: int, *, is_for_peer: bool = False, is_for_client: bool = False
+) -> RevisionHash:
     """Hashes this member's keyspace at a revision (0: the current one), in steps. Raises EtcdError.
 
     A client's request waits for one step in each turn of the event loop that it needs, and on each member. A
@@ -64,7 +62,9 @@ async def hash_keyspace(service: Service, revision: int, *, is_for_peer: bool = 
     began = metrics.clock()
     try:
         hashed = await service.read_in_turns(
-            lambda keyspace: keyspace.hash_in_steps(revision, step_revisions, step_bytes)
+            lambda keyspace: keyspace.hash_in_steps(
+                revision, step_revisions, step_bytes, is_for_client=is_for_client
+            )
         )
     except OSError:  # the store is damaged or closed
         raise ServerStopped from None  # the member is about to stop, and logs the reason
@@ -175,8 +175,6 @@ async def _answer(service: Service, question: peer_pb2.HashQuestion) -> peer_pb2
     revision = min(question.revision, current) if has_all else question.revision
     hashed = await hash_keyspace(service, revision, is_for_peer=True)
     assert_revision(hashed, revision or min(current, service.revision), revision or service.revision)
-    if isinstance(hashed, AmbiguousHash):
-        raise EtcdError(Compacted.code, _AMBIGUOUS)
     return peer_pb2.HashAnswer(
         hash=hashed.hash,
         compact_revision=hashed.compact_revision,
@@ -199,6 +197,6 @@ def _testify(service: Service) -> peer_pb2.HashTestimony:
         committed_index=member.raft.committed,
         is_witness=member.provenance.is_witness,
         copied_to=member.provenance.copied_to,
-        standing=service.findings.standing.value,
+        standing=service.findings.standing_for_peers().value,
         keyspace_id=member.provenance.keyspace_id,
     )

@@ -31,16 +31,6 @@ class RevisionHash(NamedTuple):
     revision: int  # the last revision included
 
 
-class AmbiguousHash(RevisionHash):
-    """The hash of a compaction at a delete that emptied a compacted keyspace. It cannot be compared.
-
-    As in etcd, a member that has not compacted there yet computes another hash for the same two revisions.
-    That other hash is an ordinary one: all members with the same data compute it alike.
-    """
-
-    __slots__ = ()
-
-
 class HashWork:
     """Computes a CRC-32C over the bucket's name and all stored revisions up to `revision`, in steps.
 
@@ -48,23 +38,25 @@ class HashWork:
     some key as of `revision`, or as of the compaction if there are no keys at `revision`. So the hash does
     not depend on the progress of a compaction.
 
+    If a delete at `revision` has removed the last key, etcd has two hashes. A compaction at that revision
+    includes none of the compacted revisions, and a client's request includes the pairs as of the compaction.
+    Members compare the first kind, because a record that it has once left out never counts again. Say two
+    members share a wrong value in a compacted revision, and a put supersedes it. All three then agree, and
+    confirm each other. If that value counted again after the delete, the two would outvote the third.
+
     Writes may happen between two steps. A later compaction must not drop anything meanwhile.
     """
 
-    def __init__(
-        self, pairs: Pairs, revision: int, compact_revision: int, *, is_of_compaction: bool = False
-    ) -> None:
+    def __init__(self, pairs: Pairs, revision: int, compact_revision: int, *, is_for_client: bool) -> None:
         """Prepares the hash of the keyspace at `revision`; `step` computes it.
 
-        With `is_of_compaction`, it is for a compaction at `revision`, and `compact_revision` is that of the
-        previous compaction.
+        For a compaction at `revision`, `compact_revision` is that of the previous compaction.
         """
         self.revision = revision
         self.compact_revision = compact_revision
         self.checksum: int = crc32c(BUCKET_NAMES[Bucket.KEY])
         self._pairs = pairs
-        self._is_of_compaction = is_of_compaction
-        self._is_ambiguous = False
+        self._is_for_client = is_for_client
         self._next = b"\0" if revision >= 0 else None  # like etcd, hashes nothing if it is negative
         self._horizon: int | None = None  # compacted revisions are included if they are pairs as of this one
         self._search = KeyCursor(pairs.index, b"", None, revision).take(1)
@@ -72,8 +64,7 @@ class HashWork:
     @property
     def result(self) -> RevisionHash:
         """The hash, once `step` has returned False."""
-        kind = AmbiguousHash if self._is_ambiguous else RevisionHash
-        return kind(self.checksum, self.compact_revision, self.revision)
+        return RevisionHash(self.checksum, self.compact_revision, self.revision)
 
     def step(self, limit: int, step_bytes: int = STEP_BYTES) -> bool:
         """Hashes up to `limit` revisions, and about `step_bytes` at most; returns whether there are more."""
@@ -104,9 +95,8 @@ class HashWork:
         except StopIteration as end:
             keys, _ = end.value
             # A compaction keeps a tombstone at exactly its revision, which then counts like a key.
-            keeps_only_tombstones = not keys and self._is_of_compaction and self._has_tombstone()
-            self._is_ambiguous = keeps_only_tombstones and self.compact_revision > 0
-            self._horizon = self.revision if keys or keeps_only_tombstones else self.compact_revision
+            has_keys = bool(keys) or (not self._is_for_client and self._has_tombstone())
+            self._horizon = self.revision if has_keys else self.compact_revision
 
     def _has_tombstone(self) -> bool:
         first, end = revision_key(self.revision), revision_key(self.revision + 1)

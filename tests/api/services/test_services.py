@@ -18,6 +18,7 @@ from miniraft.pb.rpc_pb2 import (
     StatusRequest,
     TxnRequest,
 )
+from miniraft.storage.steps import run
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
@@ -197,6 +198,17 @@ def test_hash_kv(api):
     expected = api.do(api.service.member.keyspace.hash_kv, 0)
     assert (answer.hash, answer.compact_revision, answer.hash_revision) == expected
     assert api.failure("Maintenance/HashKV", HashKVRequest(revision=99))[0] == "OUT_OF_RANGE"
+
+
+def test_hash_kv_after_the_last_key_is_deleted_includes_the_pairs_as_of_the_compaction(api):
+    """That is etcd's hash, and not the one that the members compare."""
+    keyspace = api.service.member.keyspace
+    api.put(b"k", b"v")
+    api.call("KV/Compact", CompactionRequest(revision=2))
+    api.call("KV/DeleteRange", DeleteRangeRequest(key=b"k"))
+    answer = api.call("Maintenance/HashKV", HashKVRequest())
+    assert answer.hash == api.do(keyspace.hash_kv, 0).hash
+    assert answer.hash != api.do(run, keyspace.hash_in_steps(0, 10)).hash
 
 
 def test_alarms(api):

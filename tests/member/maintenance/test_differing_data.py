@@ -13,7 +13,7 @@ from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, Alarm, alarm_re
 from miniraft.member.maintenance.comparison import UNKNOWN_MEMBER
 from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
 from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
-from miniraft.member.maintenance.witnesses import Provenance
+from miniraft.member.maintenance.witnesses import Provenance, Standing
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
 from miniraft.pb.rpc_pb2 import (
     AlarmRequest,
@@ -406,6 +406,25 @@ def test_if_each_member_takes_itself_for_the_wrong_one_all_go_on_serving(monkeyp
         assert [line["cause"] for line in logged(node, "error")] == ["unexpected-error"]
 
 
+def test_members_that_were_outvoted_by_removed_voters_are_no_sign_of_a_bug():
+    cluster = cluster_with("axxaa")
+    leader, *wrong = cluster.nodes[:3]
+    for node in cluster.nodes:
+        node.check.is_comparing = node not in wrong  # as if it waited for a peer, so that it tells nobody
+    for node in wrong:
+        begin(cluster, node)
+        node.driver.call_peer = lambda *_: InlineFuture()  # its next round hangs
+    cluster.tick(SECOND)
+    assert {node.service.findings.standing for node in wrong} == {Standing.OUTVOTED}
+    for node in cluster.nodes[3:]:
+        leader.change_members(object(), kind="REMOVE", member_id=node.member.member_id)
+        cluster.tick(4)
+    leader.check.is_comparing = False
+    begin(cluster, leader)
+    cluster.tick(SECOND)
+    assert (leader.service.findings.standing, logged(leader, "error")) == (Standing.OUTVOTED, [])
+
+
 @pytest.mark.parametrize("whose", ["its own", "a peer's"])
 def test_a_hash_for_another_revision_ends_the_check_and_is_no_difference(monkeypatch, whose):
     cluster = cluster_with("aaa")
@@ -629,9 +648,22 @@ def test_members_whose_last_write_has_deleted_all_keys_are_compared(passwords, c
 
 
 def test_the_history_of_deleted_keys_is_compared():
-    cluster = cluster_with("aax")
+    cluster = cluster_with("aaa")
+    for node, value in zip(cluster.nodes, "aax", strict=True):
+        node.member.keyspace.put(PutRequest(key=b"k", value=value.encode()))
     delete_all_keys(cluster, compacts=False)
     assert outcomes(cluster) == "aax"
+
+
+def test_a_wrong_value_that_was_superseded_does_not_count_again_once_all_keys_are_deleted():
+    cluster = cluster_with("xax")
+    wrong, _, copy = cluster.nodes
+    note_copy(wrong, copy)
+    cluster.run(wrong.service.propose(RequestKind.PUT, put(b"k"))).result()
+    cluster.tick(3 * SECOND)
+    assert all(node.member.provenance.is_witness for node in cluster.nodes)
+    delete_all_keys(cluster, compacts=False)
+    assert outcomes(cluster) == "aaa"
 
 
 @both_checks
