@@ -186,8 +186,8 @@ class Comparison:
         """Handles a majority against this member. Normally one of its members soon tells this one to stop.
 
         None does if they cannot reach each other, or run 0.12.0. Then this member concedes by itself, but
-        only after a round during which it has reported that it is outvoted. So of members that all take
-        themselves for outvoted, at least the last one sees that the others do too.
+        only in the second such round, so that it has had time to report that it is outvoted. So of members
+        that all take themselves for outvoted, at least the last one sees that the others do too.
         """
         is_repeated = verdict == self._adverse_verdict
         self._adverse_verdict = verdict

@@ -62,7 +62,7 @@ class Provenance:
 class Standing(Enum):
     """What a member's running check has found about that member itself."""
 
-    UNCHALLENGED = 1  # no check is running, or it has found nothing against the member
+    UNCHALLENGED = 1  # no check is running, or it has found nothing against the member among today's voters
     UNDECIDED = 2  # the members differ, and it sees no majority
     OUTVOTED = 3  # it sees a majority with other data
 
