@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from miniraft.member.maintenance import hash_questions
+from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.sim.options import CALM, Overrides, generate_options
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 from miniraft.storage.store import Bucket
+from tests.sim.scripted import run_for
 
 OPTIONS = replace(CALM, nodes=3, clients=1, operators=0, snapshot_count=1000)
 
@@ -51,3 +53,27 @@ def test_wrong_data_is_repaired_among_other_faults():
     simulation.run()
     assert simulation.wrong_data.count >= 1
     assert simulation.verdicts.defeat_count >= 1
+
+
+@pytest.mark.parametrize("becomes_wrong", [False, True])
+def test_calls_that_wait_out_a_pause_do_not_reach_a_member_whose_data_has_become_wrong(becomes_wrong):
+    simulation = Simulation(1, replace(OPTIONS, wrong_data=True))
+    simulation.wrong_data.start = lambda: None
+    simulation.start()
+    run_for(simulation, seconds=3)
+    server, answers = simulation.world.servers[0], []
+
+    async def read():
+        request = RangeRequest(key=b"k", serializable=True)
+        answers.append(await simulation.clients.ask(request, server, timeout_us=60_000_000))
+
+    server.pause()
+    simulation.clients.start(read())
+    stream = simulation.clients.open("/etcdserverpb.Watch/Watch", server)
+    if becomes_wrong:
+        server.persistence.mark_as_wrong()
+    server.resume()
+    run_for(simulation, seconds=0.1)
+    (answer,) = answers
+    assert (answer.response is None, stream.is_closed) == (becomes_wrong, becomes_wrong)
+    simulation.end()

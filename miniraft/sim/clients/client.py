@@ -122,7 +122,7 @@ class Clients(Observer):
                 if calls and process is not None:
                     process.run(calls[0].cancel)
 
-        is_serving = server.ask(call)
+        is_serving = server.ask(call, partial(self.world.scheduler.after, 0, give_up))
         self.world.scheduler.after(
             (timeout_us or self._random_timeout_us()) if is_serving else _RETRY_US, give_up
         )
@@ -209,7 +209,7 @@ class Stream:
                 api, path, self._responded, ended, metadata, max_unread=max_unread, certified=certified
             )
 
-        if not server.ask(call):
+        if not server.ask(call, self.close):
             self.is_closed = True
 
     def send(self, request: Message) -> None:
