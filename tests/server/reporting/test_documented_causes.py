@@ -49,6 +49,15 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 real_range = Keyspace.range_if_small
 Keyspace.range_if_small = lambda *arguments, **options: time.sleep(0.01) or real_range(*arguments, **options)
 """
+# The warning comes once the pauses between two rounds have reached their maximum, normally after 100 seconds.
+REFUSED_HASHES = """
+from miniraft.errors import Compacted
+from miniraft.member.maintenance import comparison, hash_questions
+async def refuse(*_):
+    raise Compacted
+hash_questions._answer = refuse
+comparison._MAX_PAUSE_MS = 400
+"""
 COUNTING_MEMBERS = """
 import gc
 from miniraft.member.member import Member
@@ -174,6 +183,15 @@ def test_a_member_whose_requests_wait(processes, causes):
     plant(member, SLOW_READS)
     serving([member])
     wait_for(causes, member, meanwhile=send_a_burst)
+
+
+@shows("hash-check-failed")
+def test_members_that_get_no_hash_from_each_other(processes, causes):
+    members = [processes.new("m1"), processes.new("m2")]
+    for member in members:
+        plant(member, REFUSED_HASHES)
+    serving(members, "--corrupt-check-time=1s")
+    wait_for(causes, *members)
 
 
 @shows("data-differs", "keyspace-replaced")
