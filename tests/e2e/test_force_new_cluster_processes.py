@@ -36,7 +36,7 @@ def test_recovery_after_losing_two_of_three_members(processes):
     lost = [member for member in members if member is not leader]
     # Kill all three at the same moment, with writes in progress.
     with Writer([leader]) as writer:
-        retry_until(lambda: len(writer.acknowledged) > 300, "writes are acknowledged")
+        writer.wait_for_more(301, "writes are acknowledged")
         for member in (leader, *lost):
             member.process.kill()
     for member in (leader, *lost):

@@ -46,9 +46,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
     n1.start(initial_cluster(n1), "new", "--snapshot-count", "100", "--snapshot-catchup-entries", "50")
     retry_until(n1.status, "n1 is up")
     with Writer([n1]) as writer:
-        retry_until(
-            lambda: len(writer.acknowledged) > 200, "the log is compacted, so joining needs a snapshot"
-        )
+        writer.wait_for_more(201, "the log is compacted, so joining needs a snapshot")
         join(n1, n2, [n1])
         writer.members.append(n2)
         join(n2, n3, [n1, n2])
@@ -70,8 +68,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
         assert not any(member.isLearner for member in retry_until(promoted, "the learner is in sync"))
         join(n3, n5, [n1, n2, n3, n4])
         writer.members += [n3, n4, n5]
-        before = len(writer.acknowledged)
-        retry_until(lambda: len(writer.acknowledged) > before + 200, "five members accept writes")
+        writer.wait_for_more(201, "five members accept writes")
         assert len(n5.members()) == 5
 
         # Shrink back to one member, removing the leader each time.
@@ -85,8 +82,7 @@ def test_one_member_grows_to_five_and_shrinks_back_under_load(processes):
             running.remove(leaving)
             assert leaving.process.wait(PATIENCE_SECONDS) == 0
             assert "permanently removed" in leaving.log() or "has been removed" in leaving.log()
-        before = len(writer.acknowledged)
-        retry_until(lambda: len(writer.acknowledged) > before + 20, "the last member accepts writes alone")
+        writer.wait_for_more(21, "the last member accepts writes alone")
     (last,) = running
     assert [member.name for member in last.members()] == [last.name]
     writer.assert_nothing_lost(last)
@@ -101,7 +97,7 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
     for member in members:
         retry_until(member.status, f"{member.name} is up")
     with Writer([n1, n2]) as writer:
-        retry_until(lambda: len(writer.acknowledged) > 50, "writes are acknowledged")
+        writer.wait_for_more(51, "writes are acknowledged")
         old_id = id_of(n1, n3)
         n3.kill()
         saved = n3.data.with_name("n3-saved")

@@ -22,7 +22,7 @@ from miniraft.testing.flags import member_flags
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
-from tests.support.waiting import retry_until
+from tests.support.waiting import retry_until, until_count
 
 _CHANNEL_OPTIONS = (
     ("grpc.max_receive_message_length", -1),
@@ -193,6 +193,10 @@ class Writer:
             else:
                 self.acknowledged[key] = value
             time.sleep(0.002)
+
+    def wait_for_more(self, count, what):
+        """Returns once `count` further writes have been acknowledged."""
+        until_count(lambda: len(self.acknowledged), len(self.acknowledged) + count, what)
 
     def assert_nothing_lost(self, member, serializable=False):
         """Also checks that no write was applied twice: each key is put once, so its version must be 1."""

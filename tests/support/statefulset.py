@@ -16,7 +16,7 @@ from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.pod import address_of
 from tests.support.processes import launch
-from tests.support.waiting import until
+from tests.support.waiting import until, until_count
 
 PATH = "/apis/apps/v1/namespaces/shop/statefulsets/db"
 
@@ -210,8 +210,14 @@ class StatefulSet:
 
     def settle(self):
         """Waits until the pods are ready and are the voters; returns their ids by name."""
-        for ordinal in self.pods:
-            until(lambda: self.probe(ordinal, "/readyz") == 200, self.logs)  # noqa: B023 (called at once)
+        ready = set()
+
+        def count_ready():
+            waiting = self.pods.keys() - ready
+            ready.update(ordinal for ordinal in waiting if self.probe(ordinal, "/readyz") == 200)
+            return len(ready)
+
+        until_count(count_ready, len(self.pods), self.logs)  # new pods join one at a time, in any order
         expected = sorted((f"db-{ordinal}", False) for ordinal in self.pods)
         with self.client(min(self.pods)) as client:
 

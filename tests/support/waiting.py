@@ -24,6 +24,15 @@ def until(condition, what="", timeout_seconds=PATIENCE_SECONDS):
     return value
 
 
+def until_count(count, goal, what):
+    """Waits until `count()` reaches `goal`, and fails if it stops growing.
+
+    One timeout for all steps would let the speed of the machine decide the test.
+    """
+    while (reached := count()) < goal:
+        until(lambda: count() > reached, lambda: f"{_text(what)} (stuck at {reached} of {goal})")
+
+
 def retry_until(condition, what):
     """Like `until`, but also retries after gRPC errors, such as those of a member that is not up yet."""
     last_error = None

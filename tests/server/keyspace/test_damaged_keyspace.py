@@ -93,7 +93,7 @@ def test_damage_found_by_a_read_is_repaired_while_the_others_serve(cluster, role
         damage(member)
         read_until(member, lambda: "the damaged keyspace has been replaced" in member.log())
         retry_until(lambda: read(member, 0) == MARK + b"000", "the right value")
-        retry_until(lambda: len(writer.acknowledged) > 100, "writes continue")
+        writer.wait_for_more(101, "writes continue")
     assert member.process is process
     assert process.poll() is None
     assert member.status().header.member_id == member_id

@@ -26,7 +26,7 @@ from miniraft.pb import rpc_pb2 as pb
 from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.waiting import until
+from tests.support.waiting import until_count
 from tests.tools.migrate.in_place.etcds import VERSIONS, Session, start_etcd, start_miniraft
 
 _WRITERS = 6
@@ -56,7 +56,7 @@ class Load:
 
     def wait_for_more(self, count):
         goal = len(self.acknowledged) + count
-        until(lambda: len(self.acknowledged) >= goal, f"{count} more writes")
+        until_count(lambda: len(self.acknowledged), goal, f"{count} more writes")
 
     def _write(self, writer, member):
         def call(method, request):
