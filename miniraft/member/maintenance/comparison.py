@@ -11,11 +11,11 @@ from miniraft.member.maintenance.findings import PROCEDURE
 from miniraft.member.maintenance.hash_questions import (
     PEER_TIMEOUT_MS,
     FailedAssertion,
+    voter_ids,
 )
 from miniraft.member.maintenance.rounds import Round
 from miniraft.member.maintenance.table_hashes import TableHashes
 from miniraft.member.maintenance.witnesses import Standing, Support, Testimony, Verdict, judge
-from miniraft.member.membership.member_list import voters_of
 from miniraft.pb.peer_pb2 import HashNotice
 from miniraft.pb.rpc_pb2 import AlarmRequest
 from miniraft.raft.quorum import majority
@@ -316,11 +316,6 @@ def log_failed_check(service: Service, error: str) -> None:
 def is_alarm_raised(service: Service) -> bool:
     """Whether the alarm of these checks is active."""
     return service.member.alarms.is_raised(UNKNOWN_MEMBER, CORRUPT)
-
-
-def voter_ids(service: Service) -> frozenset[int]:
-    """Returns the voters in this member's list."""
-    return frozenset(voter.id for voter in voters_of(service.member.cluster.members()))
 
 
 def connected_voters(service: Service) -> frozenset[int]:

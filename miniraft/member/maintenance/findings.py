@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.tasks import InlineFuture, Signal
 from miniraft.member.maintenance.witnesses import Standing
-from miniraft.member.membership.member_list import voters_of
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -51,12 +50,11 @@ class Findings:
         self.unsent: dict[int, HashNotice] = {}  # by receiver
         self.has_unsent = Signal()
 
-    def standing_for_peers(self) -> Standing:
-        """Returns what this member reports. A majority among other voters than today's no longer counts.
+    def standing_for_peers(self, voters: frozenset[int]) -> Standing:
+        """Returns what this member reports. A majority among other voters than `voters` no longer counts.
 
         A round may wait long for a peer. Meanwhile, all who have outvoted this member may be removed.
         """
-        voters = {voter.id for voter in voters_of(self._member.cluster.members())}
         is_outdated = self.standing is Standing.OUTVOTED and self.outvoted_among != voters
         return Standing.UNCHALLENGED if is_outdated else self.standing
 

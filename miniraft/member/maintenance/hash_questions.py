@@ -14,6 +14,7 @@ from miniraft.errors import Code, EtcdError, ServerStopped, error_from
 from miniraft.member.host import HASH_KEYSPACE
 from miniraft.member.maintenance.table_hashes import TableHashes, hash_tables
 from miniraft.member.maintenance.witnesses import Standing, Testimony
+from miniraft.member.membership.member_list import voters_of
 from miniraft.pb import peer_pb2
 from miniraft.storage.keyspace.hashes import RevisionHash
 from miniraft.storage.steps import STEP_BYTES
@@ -39,6 +40,11 @@ class PeerAnswer(NamedTuple):
     testimony: Testimony
     first_index: int = 0
     last_index: int = 0
+
+
+def voter_ids(service: Service) -> frozenset[int]:
+    """Returns the voters in this member's list."""
+    return frozenset(voter.id for voter in voters_of(service.member.cluster.members()))
 
 
 def assert_revision(hashed: RevisionHash, lowest: int, highest: int) -> None:
@@ -197,6 +203,6 @@ def _testify(service: Service) -> peer_pb2.HashTestimony:
         committed_index=member.raft.committed,
         is_witness=member.provenance.is_witness,
         copied_to=member.provenance.copied_to,
-        standing=service.findings.standing_for_peers().value,
+        standing=service.findings.standing_for_peers(voter_ids(service)).value,
         keyspace_id=member.provenance.keyspace_id,
     )
