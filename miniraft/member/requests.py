@@ -62,7 +62,7 @@ class Requests:
         self._connectivity = Connectivity(config.election_timeout_ms)
         self.writes = WriteRequests(config, first_id, self._connectivity, metrics, self.replies)
         self.writes.note_stall = self.stalls.note
-        self.lessor = PrimaryLessor(config, raft, self.writes, self.replies)
+        self.lessor = PrimaryLessor(config, raft, machine, self.writes, self.replies)
         self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
         self._reads: ReadRequests[InlineFuture[None]] = ReadRequests(
             self.writes.next_id, self.timeout_ms, config.read_retry_ms, metrics
@@ -203,7 +203,7 @@ class Requests:
         future = self.writes.take(request_id)
         if future is None:
             if self.lessor.awaits_entries:
-                self.lessor.applied(request_id, error, self.now_ms)
+                self.lessor.applied(request_id, error)
         elif error is not None:
             self.replies.fail(future, error)
         elif type(result) is CompactionResult and result.is_physical:

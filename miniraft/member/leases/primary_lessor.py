@@ -42,6 +42,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.leases.clock import LeaseClock
 from miniraft.member.leases.deadlines import LeaseDeadlines, LeaseTimes
 from miniraft.member.leases.successors import revoked_ahead
+from miniraft.member.maintenance.alarms import CORRUPT
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
 
     from miniraft.common.tasks import InlineFuture
     from miniraft.errors import EtcdError
+    from miniraft.member.apply import StateMachine
     from miniraft.member.config import MemberConfig
     from miniraft.member.effects import Replies
     from miniraft.member.leases.deadlines import TimedLease
@@ -125,12 +127,15 @@ class PrimaryLessor:
     of it; every question gets exactly one reply.
     """
 
-    def __init__(self, config: MemberConfig, raft: Raft, writes: WriteRequests, replies: Replies) -> None:
+    def __init__(
+        self, config: MemberConfig, raft: Raft, machine: StateMachine, writes: WriteRequests, replies: Replies
+    ) -> None:
         self.counters = LeaseCounters()
         self._extension_ms = config.election_timeout_ms
         self._timeout_ms = config.request_timeout_ms
         self._makes_checkpoints = config.lease_checkpoints
         self._raft = raft
+        self._machine = machine
         self._writes = writes
         self._replies = replies
         self._clock = LeaseClock(config.election_timeout_ms // 2)
@@ -332,17 +337,17 @@ class PrimaryLessor:
                 for question in self._until_revoked.pop(lease.id, ()):
                     self._entry_applied(question)
 
-    def applied(self, request_id: int, error: EtcdError | None, now_ms: int) -> None:
+    def applied(self, request_id: int, error: EtcdError | None) -> None:
         """Handles an applied revocation or checkpoint that this leader has proposed.
 
-        Retries a failed revocation later, and answers the renewals that waited for the entry.
+        Retries a failed revocation at the next pass, and answers the renewals that waited for the entry.
         """
         expired = self._revoking.pop(request_id, None)
         if expired is not None:
             if error is None:
                 self.counters.expired += 1
-            elif not isinstance(error, LeaseNotFound):  # an alarm forbids it: try again later
-                self._deadlines.try_again(expired, self._clock.read(now_ms) + self._timeout_ms)
+            elif not isinstance(error, LeaseNotFound):  # an alarm came before it in the log
+                self._deadlines.try_again(expired, self._next_pass_ms)
         for question, timed in self._logged_renewals.pop(request_id, ()):
             if error is not None:
                 self._fail([question], error)
@@ -377,9 +382,12 @@ class PrimaryLessor:
         self._restarted.clear()
 
     def revoke_expired(self) -> None:
-        """Proposes the revocation of expired leases, up to the limit of pending ones."""
+        """Proposes the revocation of expired leases, up to the limit of pending ones.
+
+        The alarm CORRUPT would refuse them, so they stay in the queue until it ends.
+        """
         extra, self._extra_revokes = self._extra_revokes, 0
-        if not self._expired:
+        if not self._expired or self._machine.alarms.has(CORRUPT):
             return
         limit = max(len(self._revoking), _MAX_REVOKES_IN_FLIGHT) + extra
         if len(self._revoking) >= limit:

@@ -20,7 +20,8 @@ from miniraft.pb.rpc_pb2 import (
     TxnRequest,
 )
 from miniraft.storage.store import Bucket
-from tests.member.harness import TICK_MS, TICKS_TO_TIMEOUT, MemoryCluster, put
+from tests.member.harness import MemoryCluster, put
+from tests.member.leases.helpers import ticks
 from tests.support.dict_store import DictStore
 
 PUT_TXN = TxnRequest(failure=[RequestOp(request_put=PutRequest(key=b"k"))]).SerializeToString()
@@ -150,18 +151,33 @@ def test_corrupt_refuses_every_write_and_comes_before_nospace():
     assert propose(RequestKind.PUT, put(b"k")).message == errors.NoSpace.message
 
 
-def test_a_lease_that_expires_during_a_corrupt_alarm_is_revoked_after_it():
+def test_a_lease_that_expires_during_a_corrupt_alarm_is_revoked_as_soon_as_it_ends():
     propose = Proposer()
-    member, second = propose.node.member, 1000 // TICK_MS
+    member = propose.node.member
     assert propose(RequestKind.LEASE_GRANT, GRANT) is None
     propose.alarm(AlarmRequest.ACTIVATE, CORRUPT)
-    propose.cluster.tick(11 * second)
-    refused = member.raft.applied
-    propose.cluster.tick(2 * second)
-    assert member.raft.applied == refused, "the revocation is retried without a pause"
+    propose.cluster.tick(ticks(10_000))
+    last_index = member.raft.last_index
+    propose.cluster.tick(ticks(10_000))
+    assert member.raft.last_index == last_index, "the log grows by revocations that the alarm refuses"
     assert member.keyspace.leases.exists(5)
     propose.alarm(AlarmRequest.DEACTIVATE, CORRUPT)
-    propose.cluster.tick(TICKS_TO_TIMEOUT)
+    assert not member.keyspace.leases.exists(5)
+
+
+def test_a_revocation_that_a_corrupt_alarm_has_overtaken_is_repeated_within_half_a_second():
+    propose = Proposer(lease_checkpoints=False)
+    node, member = propose.node, propose.node.member
+    assert propose(RequestKind.LEASE_GRANT, GRANT) is None
+    propose.cluster.tick(ticks(10_000))
+    node.hold_log = True
+    node.propose("alarm", RequestKind.ALARM, request(AlarmRequest.ACTIVATE, member.member_id, CORRUPT))
+    propose.cluster.tick(ticks(600))
+    assert member.raft.last_index == member.raft.applied + 2, "the alarm, and the revocation behind it"
+    propose.cluster.release(node)
+    assert member.keyspace.leases.exists(5)
+    propose.alarm(AlarmRequest.DEACTIVATE, CORRUPT)
+    propose.cluster.tick(ticks(500))
     assert not member.keyspace.leases.exists(5)
 
 
