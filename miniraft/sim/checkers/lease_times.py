@@ -134,7 +134,7 @@ class LeaseTimeChecker:
         """Whether the cluster has worked undisturbed since the last sample, so that leases must expire.
 
         The leader must be the same, and have applied all entries that it had at that sample. The links must
-        be good, and no member may be paused. The alarm CORRUPT suspends expiry.
+        be good, and no member may be paused. The alarm CORRUPT suspends revocations.
         """
         if leader is None or leader.member is None or leader.member.alarms.has(CORRUPT):
             return False
