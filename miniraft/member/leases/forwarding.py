@@ -33,6 +33,10 @@ _PEER_TIMEOUT_MS = 5000
 _LEADER_RETRY_MS = 50  # as in etcd
 
 
+class _RevocationPendingError(Exception):
+    """The leader has said that a lease has expired, but not yet that it is revoked."""
+
+
 class LeaseForwarder:
     """Answers requests about leases on the leader, and passes them on to it on any other member."""
 
@@ -116,7 +120,7 @@ class LeaseForwarder:
                 return await (self._ask_here(lease_ids, renew=renew) if self._leads else forward(lease_ids))
             except PeerUnreachableError as error:
                 failure = str(error)
-            except (NotPrimaryLessor, LeaderReplaced):
+            except (NotPrimaryLessor, LeaderReplaced, _RevocationPendingError):
                 failure = ""
             if self._host.now_ms() >= deadline_ms:
                 if failure:
@@ -128,7 +132,13 @@ class LeaseForwarder:
     async def _forward_renewals(self, lease_ids: Sequence[int]) -> LeaseAnswers:
         """Has the leader renew leases. Waits for the revocation of expired ones in calls of their own."""
         answers = await self._renewals.ask(lease_ids)
-        return await self._late_renewals.ask(lease_ids) if AWAITS_ENTRY in answers else answers
+        if AWAITS_ENTRY not in answers:
+            return answers
+        try:
+            return await self._late_renewals.ask(lease_ids)
+        except PeerUnreachableError as error:
+            # Silence says nothing about the leader here: under the alarm CORRUPT, it revokes no lease.
+            raise _RevocationPendingError from error
 
     async def _ask_leader(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
         """Asks the leader once to renew leases or for their TTLs; returns an answer for each lease."""

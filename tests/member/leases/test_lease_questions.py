@@ -7,15 +7,18 @@ import pytest
 from miniraft.api.operations import COMMANDS
 from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import EtcdError, LeaderReplaced, NoLeader, TimedOut
+from miniraft.member.commands import RequestKind
+from miniraft.member.host import PeerUnreachableError
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.member.leases.questions import MAX_CALLS, MAX_LATE_CALLS
+from miniraft.member.maintenance.alarms import CORRUPT, alarm_request
 from miniraft.member.service import Service
 from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
 from miniraft.raft.message import HeartbeatReply
 from tests.member.driven import DrivenCluster, error_of
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
-from tests.member.leases.helpers import replace_leader
+from tests.member.leases.helpers import grant, replace_leader, ticks
 from tests.support.memory_service import MemoryMember, VirtualHost
 
 LEADER, FOLLOWER = 1, 2
@@ -159,6 +162,30 @@ def test_a_renewal_is_retried_for_seven_seconds_and_then_names_the_cause(has_lea
     assert error_of(renewed) is (TimedOut if has_leader else NoLeader)
     assert follower.driver.warnings == ["lease-requests-fail"] * has_leader
     assert len(follower.member.status().errors) == 1
+
+
+@pytest.mark.parametrize("is_leader_reachable", [True, False])
+def test_a_renewal_that_waits_for_the_end_of_an_alarm_blames_only_an_unreachable_leader(is_leader_reachable):
+    cluster, calls = DrivenCluster(2), []
+    leader, follower = cluster.nodes
+    call_peer = follower.driver.call_peer
+
+    def recorded_call(*arguments):
+        calls.append(call_peer(*arguments))
+        return calls[-1]
+
+    grant(cluster, 7, 2)
+    cluster.run(leader.service.propose(RequestKind.ALARM, alarm_request(77, CORRUPT)))
+    cluster.tick(ticks(3000))
+    follower.driver.call_peer = recorded_call
+    renewed = cluster.run(follower.service.renew_leases([7]))
+    cluster.do_calls_fail = not is_leader_reachable
+    for _ in range(2):
+        cluster.tick(ticks(5000))
+        calls[-1].fail(PeerUnreachableError("no answer within 5000 ms"))
+    cluster.tick()  # warnings are logged at a tick
+    assert error_of(renewed) is TimedOut
+    assert follower.driver.warnings == ([] if is_leader_reachable else ["lease-requests-fail"])
 
 
 def test_a_renewal_outlasts_a_leader_that_stops():
