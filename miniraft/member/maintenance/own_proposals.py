@@ -45,6 +45,7 @@ class OwnProposals:
         self._auto_compaction = auto_compaction(
             config.auto_compaction_period_ms, config.auto_compaction_revisions
         )
+        self._term = 0  # at the last tick with a leader
         self._publish_at_ms = 0
         self._version_at_ms = 0
         self._alarms_at_ms = 0
@@ -75,10 +76,15 @@ class OwnProposals:
     def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> bool:
         """Proposes the cluster version, this member's attributes and its alarms, where they are due.
 
-        Each is repeated after a request timeout. Returns whether anything was proposed.
+        Each is repeated after a request timeout, or after an election. Returns whether anything was proposed.
         """
         if not raft.leader:
             return False
+        if raft.term != self._term:
+            # What was proposed in an earlier term may be lost. For example, the first leader of a restored
+            # cluster raises its term just when the members register their URLs, without which none serves.
+            self._term = raft.term
+            self._publish_at_ms = self._version_at_ms = self._alarms_at_ms = 0
         due: list[tuple[int, bytes]] = []
         retry_at_ms = now_ms + self._config.request_timeout_ms
         leads = raft.leader == raft.member_id

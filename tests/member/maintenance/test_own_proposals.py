@@ -1,4 +1,4 @@
-"""A member repeats its own proposals after each request timeout, until they are applied."""
+"""A member repeats its own proposals after each request timeout and election, until they are applied."""
 
 from random import Random
 from types import SimpleNamespace
@@ -40,6 +40,22 @@ def test_they_wait_for_a_leader_and_are_repeated_after_a_timeout(number):
     if number == 0:
         due.add(RequestKind.SET_CLUSTER_VERSION)
     assert [proposer.kinds_at(now_ms) for now_ms in (0, 6999, 7000)] == [due, set(), due]
+
+
+@pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
+def test_they_are_repeated_at_once_in_a_new_term_even_if_the_same_member_leads(number):
+    """The first leader of a restored cluster raises its term, just when the members register their URLs."""
+    cluster = MemoryCluster(2)
+    leader = cluster.nodes[0].member.raft
+    leader.campaign()
+    cluster.pump()
+    proposer = Proposer(cluster.nodes[number].member)
+    proposer.proposals.raise_alarm(NOSPACE)
+    lost = proposer.kinds_at(0)
+    assert lost >= {RequestKind.PUBLISH_MEMBER, RequestKind.ALARM}
+    leader.campaign_in(1000)
+    cluster.pump()
+    assert [proposer.kinds_at(now_ms) for now_ms in (100, 7099, 7100)] == [lost, set(), lost]
 
 
 def test_an_alarm_is_proposed_until_it_is_raised_for_this_member():
