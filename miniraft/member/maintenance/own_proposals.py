@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.keyspace import Keyspace
 
 _HELD_INDEX_INTERVAL_MS = 60_000  # between two reports of it, while clients write
+_FIRST_REGISTRATION_WAIT_MS = 500
 
 
 class OwnProposals:
@@ -45,8 +46,8 @@ class OwnProposals:
         self._auto_compaction = auto_compaction(
             config.auto_compaction_period_ms, config.auto_compaction_revisions
         )
-        self._term = 0  # at the last tick with a leader
         self._publish_at_ms = 0
+        self._registration_wait_ms = _FIRST_REGISTRATION_WAIT_MS
         self._version_at_ms = 0
         self._alarms_at_ms = 0
         self._pending_alarms: set[int] = set()  # to be raised
@@ -76,15 +77,10 @@ class OwnProposals:
     def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> bool:
         """Proposes the cluster version, this member's attributes and its alarms, where they are due.
 
-        Each is repeated after a request timeout, or after an election. Returns whether anything was proposed.
+        Each is repeated after at most a request timeout. Returns whether anything was proposed.
         """
         if not raft.leader:
             return False
-        if raft.term != self._term:
-            # What was proposed in an earlier term may be lost. For example, the first leader of a restored
-            # cluster raises its term just when the members register their URLs, without which none serves.
-            self._term = raft.term
-            self._publish_at_ms = self._version_at_ms = self._alarms_at_ms = 0
         due: list[tuple[int, bytes]] = []
         retry_at_ms = now_ms + self._config.request_timeout_ms
         leads = raft.leader == raft.member_id
@@ -98,7 +94,7 @@ class OwnProposals:
             self._own_since = (now_ms, revision)
             self._publish_at_ms = 0
         if now_ms >= self._publish_at_ms and self._needs_publishing(raft, revision, now_ms):
-            self._publish_at_ms = retry_at_ms
+            self._publish_at_ms = retry_at_ms if self._is_registered() else now_ms + self._next_wait_ms()
             due.append((RequestKind.PUBLISH_MEMBER, self._publish_request()))
         if self._pending_alarms and now_ms >= self._alarms_at_ms:
             self._alarms_at_ms = retry_at_ms
@@ -108,15 +104,27 @@ class OwnProposals:
             self._propose(kind, request)
         return bool(due)
 
-    def _needs_publishing(self, raft: Raft, revision: int, now_ms: int) -> bool:
+    def _is_registered(self) -> bool:
         config, own = self._config, self._own
+        wanted = (config.name, config.client_urls, config.directory.id)
+        return own is not None and (own.name, own.client_urls, own.directory_id) == wanted
+
+    def _next_wait_ms(self) -> int:
+        """Returns how long to wait before this member tries to register its name and URLs again.
+
+        It serves no client until they are registered, and a first attempt is easily lost: the first leader of
+        a restored cluster, for example, raises its term just then. So the first wait is short. Later ones
+        double, so that a member that needs minutes to catch up does not fill the log with its attempts.
+        """
+        wait_ms = min(self._registration_wait_ms, self._config.request_timeout_ms)
+        self._registration_wait_ms = 2 * wait_ms
+        return wait_ms
+
+    def _needs_publishing(self, raft: Raft, revision: int, now_ms: int) -> bool:
+        own = self._own
         if own is None:
             return False
-        if (own.name, own.client_urls, own.directory_id) != (
-            config.name,
-            config.client_urls,
-            config.directory.id,
-        ):
+        if not self._is_registered():
             return True
         # The held index lets peers recognise a stale copy of the directory: one made before this start, or
         # some time ago while the member ran.

@@ -1,4 +1,4 @@
-"""A member repeats its own proposals after each request timeout and election, until they are applied."""
+"""A member repeats its own proposals until they are applied."""
 
 from random import Random
 from types import SimpleNamespace
@@ -10,6 +10,7 @@ from miniraft.member.effects import AlarmChanged
 from miniraft.member.identity.ids import new_identity
 from miniraft.member.maintenance.alarms import NOSPACE, Alarm
 from miniraft.member.maintenance.own_proposals import OwnProposals
+from miniraft.raft.message import ForwardProposals
 from tests.member.harness import MemoryCluster
 
 
@@ -39,23 +40,35 @@ def test_they_wait_for_a_leader_and_are_repeated_after_a_timeout(number):
     due = {RequestKind.PUBLISH_MEMBER, RequestKind.ALARM}
     if number == 0:
         due.add(RequestKind.SET_CLUSTER_VERSION)
-    assert [proposer.kinds_at(now_ms) for now_ms in (0, 6999, 7000)] == [due, set(), due]
+    assert proposer.kinds_at(0) == due
+    assert proposer.kinds_at(6999) == {RequestKind.PUBLISH_MEMBER}
+    assert proposer.kinds_at(7000) == due - {RequestKind.PUBLISH_MEMBER}
 
 
-@pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
-def test_they_are_repeated_at_once_in_a_new_term_even_if_the_same_member_leads(number):
-    """The first leader of a restored cluster raises its term, just when the members register their URLs."""
+def test_the_wait_before_another_registration_doubles_up_to_the_request_timeout():
     cluster = MemoryCluster(2)
-    leader = cluster.nodes[0].member.raft
-    leader.campaign()
+    cluster.nodes[0].member.raft.campaign()
     cluster.pump()
-    proposer = Proposer(cluster.nodes[number].member)
-    proposer.proposals.raise_alarm(NOSPACE)
-    lost = proposer.kinds_at(0)
-    assert lost >= {RequestKind.PUBLISH_MEMBER, RequestKind.ALARM}
-    leader.campaign_in(1000)
+    proposer = Proposer(cluster.nodes[1].member)
+    times_ms = [now_ms for now_ms in range(0, 22_000, 100) if proposer.kinds_at(now_ms)]
+    assert times_ms == [0, 500, 1500, 3500, 7500, 14_500, 21_500]
+
+
+@pytest.mark.parametrize(("raises_term", "ticks"), [(True, 5), (False, 15)])
+def test_a_follower_whose_registration_is_lost_is_registered_soon(raises_term, ticks):
+    """In the same term, the leader also refuses the next attempt, because it has noticed the gap."""
+    cluster = MemoryCluster(2)
+    leader, follower = (node.member for node in cluster.nodes)
+    leader.raft.campaign()
     cluster.pump()
-    assert [proposer.kinds_at(now_ms) for now_ms in (100, 7099, 7100)] == [lost, set(), lost]
+    cluster.lose = lambda message: type(message) is ForwardProposals
+    cluster.tick()
+    assert not follower.cluster.member(follower.member_id).client_urls
+    cluster.lose = lambda _message: False
+    if raises_term:  # as the first leader of a restored cluster does
+        leader.raft.campaign_in(1000)
+    cluster.tick(ticks)
+    assert follower.cluster.member(follower.member_id).client_urls == follower.config.client_urls
 
 
 def test_an_alarm_is_proposed_until_it_is_raised_for_this_member():
@@ -79,3 +92,5 @@ def test_after_a_start_the_position_is_published_once_it_has_passed_that_of_any_
     assert not restarted.kinds_at(0)
     restarted.proposals.stored_index += 1
     assert restarted.kinds_at(0) == {RequestKind.PUBLISH_MEMBER}
+    assert not restarted.kinds_at(6999)
+    assert restarted.kinds_at(7000) == {RequestKind.PUBLISH_MEMBER}
