@@ -107,7 +107,7 @@ test-all: $(VENV)/installed-dev
 
 MINUTES = 30
 test-long: $(VENV)/installed-dev
-	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-slow more-browser more-kubernetes incidents first-release); variations=$$?; \
+	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-container more-slow more-browser more-kubernetes incidents first-release); variations=$$?; \
 	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS) && exit $$variations
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.

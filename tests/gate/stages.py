@@ -19,6 +19,15 @@ _WITH_BROWSER = (
 )
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
 _SIMULATED = ("tests/sim", "tests/search", "tests/testing")
+# The results of these depend on the version of OpenSSL, which differs between the image and most hosts.
+_WITH_OPENSSL = (
+    "tests/certs",
+    "tests/client/transport",
+    "tests/server/config/test_certificate_checks.py",
+    "tests/server/peers",
+    "tests/server/tls",
+)
+_IN_CONTAINER = (sys.executable, "-m", "tests.gate.in_container")
 PYTEST = str(Path(sys.executable).with_name("pytest"))
 _WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))
 _MAKE = ("make", "--no-print-directory")
@@ -64,6 +73,7 @@ def all_stages() -> list[Stage]:
         "zsh",
     )
     servers = (needs.etcd, needs.old_etcd, needs.oldest_etcd, needs.docker, needs.postgres)
+    for_container = (needs.docker, needs.git_checkout, needs.etcd)
     stages = [
         # It mostly waits for pods. Beside `slow`, its API server gets too little CPU time to answer.
         Stage(
@@ -94,9 +104,9 @@ def all_stages() -> list[Stage]:
         ),
         Stage(
             "container",
-            "`quick` and `medium` as an ordinary user with a proxy, on the image's base",
-            (sys.executable, "-m", "tests.gate.in_container"),
-            (needs.docker, needs.git_checkout, needs.etcd),
+            "`quick` and the TLS tests of `medium` as an ordinary user with a proxy, on the image's base",
+            (*_IN_CONTAINER, *_WITH_OPENSSL),
+            for_container,
         ),
         Stage(
             "slow",
@@ -137,6 +147,13 @@ def all_stages() -> list[Stage]:
             "the upgrade from the first release; only if it is named",
             (PYTEST, "tests/promises/first_release.py"),
             (needs.history,),
+            is_default=False,
+        ),
+        Stage(
+            "more-container",
+            "like `container`, but with all of `medium`; only if it is named",
+            (*_IN_CONTAINER, "tests"),
+            for_container,
             is_default=False,
         ),
     ]
