@@ -23,6 +23,10 @@ _SIMULATED = ("tests/sim", "tests/search", "tests/testing")
 _WITH_OPENSSL = (
     "tests/certs",
     "tests/client/transport",
+    "tests/e2e/test_auto_tls_processes.py",
+    "tests/e2e/test_tls_processes.py",
+    "tests/e2e/test_tls_rules_processes.py",
+    "tests/etcdctl_py/test_connection.py",
     "tests/server/config/test_certificate_checks.py",
     "tests/server/peers",
     "tests/server/tls",
@@ -104,7 +108,7 @@ def all_stages() -> list[Stage]:
         ),
         Stage(
             "container",
-            "`quick` and the TLS tests of `medium` as an ordinary user with a proxy, on the image's base",
+            "`quick` and most TLS tests of `medium` as an ordinary user with a proxy, on the image's base",
             (*_IN_CONTAINER, *_WITH_OPENSSL),
             for_container,
         ),
