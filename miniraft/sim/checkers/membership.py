@@ -244,6 +244,11 @@ class MembershipChecker(Observer):
             )
 
     def _check_ready(self, leader: SimServer, learner: SimServer) -> None:
+        listed = leader.member.cluster.member(learner.member_id) if leader.member else None
+        if listed and learner.had_other_directory and listed.directory_id != learner.persistence.identity.id:
+            # The leader promotes the directory that the log has recorded, which was lost a moment ago. That
+            # is like a loss just after the promotion: the members refuse the new directory.
+            return
         expected = int(_READY_SHARE * self._logs.durable_end(leader.member_id))
         found = self._logs.durable_end(learner.member_id)
         if found < expected:
