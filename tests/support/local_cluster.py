@@ -97,7 +97,11 @@ def hello_of(url):
     import aiohttp
 
     async def receive():
-        async with aiohttp.ClientSession() as session, session.ws_connect(stream_of(url)) as stream:
+        # The history of a long test outgrows aiohttp's default limit of 4 MiB, which a browser lacks.
+        async with (
+            aiohttp.ClientSession() as session,
+            session.ws_connect(stream_of(url), max_msg_size=0) as stream,
+        ):
             return await stream.receive_json()
 
     with ThreadPoolExecutor() as pool:  # Playwright runs an event loop in the test's thread
