@@ -14,7 +14,7 @@ from miniraft.errors import ClusterVersionUnknown, DowngradeVersionFormat, Downg
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-RELEASE = "0.13.0"  # rises with each release, here and in pyproject.toml
+RELEASE = "0.14.0"  # rises with each release, here and in pyproject.toml
 SERVER_VERSION = "3.7.1"
 CLUSTER_VERSION = "3.7.0"
 STORAGE_VERSION = "3.7.0"

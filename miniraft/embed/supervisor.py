@@ -144,7 +144,7 @@ class Supervisor:
             with contextlib.suppress(FileNotFoundError):  # the directory is gone: `_join` makes it again
                 directory.write_settings(self._settings)
             self._wait_until_started()
-            if self._settings.id == desired.id:  # or a process of an earlier release has entered
+            if self._settings.id == desired.id:  # or the directory was deleted, and another has entered
                 self._settings = desired
                 with contextlib.suppress(FileNotFoundError):
                     directory.write_settings(desired)

@@ -99,8 +99,8 @@ def cut(one, other):
         asker.driver.call_peer = call_peer
 
 
-def run_last_release(node):
-    """Makes a member answer as 0.12.0 does, which knows neither testimonies nor notices."""
+def answer_without_testimony(node):
+    """Makes a member answer as 0.12.0 does, whose protocol number is that of 0.13.0."""
 
     async def answer_peer(_method, encoded):
         asked = HashQuestion.FromString(encoded)
@@ -376,14 +376,14 @@ def test_a_verdict_is_sent_until_it_arrives():
     assert fates(cluster) == "aax"
 
 
-@pytest.mark.parametrize(("values", "expected"), [("aaa", "aaa"), ("aax", "aas")])
-def test_beside_members_of_the_last_release(values, expected):
+@pytest.mark.parametrize("values", ["aaa", "aax"])
+def test_an_answer_without_a_testimony_counts_as_no_answer(values):
     cluster = cluster_with(values)
     for node in cluster.nodes[:2]:
-        run_last_release(node)
-    may_serve, _ = begin(cluster, cluster.nodes[2])
+        answer_without_testimony(node)
+    may_serve, check = begin(cluster, cluster.nodes[2])
     cluster.tick(15 * SECOND)
-    assert (fates(cluster), may_serve.is_done, alarms(cluster)) == (expected, values == "aaa", ())
+    assert (fates(cluster), may_serve.is_done, check.is_done, alarms(cluster)) == ("aaa", True, False, ())
 
 
 # Bugs in the check --------------------------------------------------------------------------------
