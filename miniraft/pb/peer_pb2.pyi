@@ -321,7 +321,7 @@ class HashNotice(_message.Message):
     def __init__(self, sender: _Optional[int] = ..., majority: _Optional[_Iterable[int]] = ..., is_proven: _Optional[bool] = ..., revision: _Optional[int] = ..., keyspace_id: _Optional[int] = ...) -> None: ...
 
 class HashTestimony(_message.Message):
-    __slots__ = ("users_hash", "leases_hash", "alarms_hash", "applied_index", "committed_index", "is_witness", "copied_to", "standing", "keyspace_id")
+    __slots__ = ("users_hash", "leases_hash", "alarms_hash", "applied_index", "committed_index", "is_witness", "copied_to", "standing", "keyspace_id", "rights_hash")
     USERS_HASH_FIELD_NUMBER: _ClassVar[int]
     LEASES_HASH_FIELD_NUMBER: _ClassVar[int]
     ALARMS_HASH_FIELD_NUMBER: _ClassVar[int]
@@ -331,6 +331,7 @@ class HashTestimony(_message.Message):
     COPIED_TO_FIELD_NUMBER: _ClassVar[int]
     STANDING_FIELD_NUMBER: _ClassVar[int]
     KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
+    RIGHTS_HASH_FIELD_NUMBER: _ClassVar[int]
     users_hash: int
     leases_hash: int
     alarms_hash: int
@@ -340,7 +341,8 @@ class HashTestimony(_message.Message):
     copied_to: _containers.RepeatedScalarFieldContainer[int]
     standing: int
     keyspace_id: int
-    def __init__(self, users_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., alarms_hash: _Optional[int] = ..., applied_index: _Optional[int] = ..., committed_index: _Optional[int] = ..., is_witness: _Optional[bool] = ..., copied_to: _Optional[_Iterable[int]] = ..., standing: _Optional[int] = ..., keyspace_id: _Optional[int] = ...) -> None: ...
+    rights_hash: int
+    def __init__(self, users_hash: _Optional[int] = ..., leases_hash: _Optional[int] = ..., alarms_hash: _Optional[int] = ..., applied_index: _Optional[int] = ..., committed_index: _Optional[int] = ..., is_witness: _Optional[bool] = ..., copied_to: _Optional[_Iterable[int]] = ..., standing: _Optional[int] = ..., keyspace_id: _Optional[int] = ..., rights_hash: _Optional[int] = ...) -> None: ...
 
 class HashAnswer(_message.Message):
     __slots__ = ("hash", "compact_revision", "hash_revision", "error_code", "error", "testimony")

@@ -7,6 +7,7 @@ the peer's hash must be among those that it has recorded.
 
 Up to 3.4, each member of etcd hashed a password with a salt of its own, so the intact members of a migrated
 cluster store different bytes. Of a password that etcd may have hashed, only that fact is therefore compared.
+Nor does it count how a role's rights are stored: etcd may list a range twice where miniraft lists it once.
 """
 
 from __future__ import annotations
@@ -16,10 +17,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
-from miniraft.pb.auth_pb2 import User
+from miniraft.pb.auth_pb2 import Permission, Role, User
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.member.member import Member
 
 _ETCDS_BCRYPT_PREFIX = b"$2a$"  # also that of miniraft up to 0.12.0
@@ -38,11 +41,28 @@ def hash_tables(member: Member) -> TableHashes:
     return TableHashes(_hash_users(member), member.keyspace.leases.checksum, _hash_alarms(member))
 
 
-def _hash_users(member: Member) -> int:
+def hash_users_as_stored(member: Member) -> int:
+    """Returns the hash of the users and roles that a member of 0.13.0 computes. Raises as `hash_tables`."""
+    return _hash_users(member, encode_role=bytes)
+
+
+def _rights_in(record: bytes) -> bytes:
+    """Encodes a role so that `read /a` and `write /a`, in any order and number, equal one `readwrite /a`."""
+    role = Role.FromString(record)
+    rights = {
+        Permission(permType=kind, key=granted.key, range_end=granted.range_end).SerializeToString()
+        for granted in role.keyPermission
+        for kind in (Permission.READ, Permission.WRITE)
+        if granted.permType in (kind, Permission.READWRITE)
+    }
+    return b"".join(b"%d %b" % (len(part), part) for part in (role.name, *sorted(rights)))
+
+
+def _hash_users(member: Member, encode_role: Callable[[bytes], bytes] = _rights_in) -> int:
     checksum: int = crc32c(b"%d %d" % member.authorization.version)
     for bucket in (Bucket.AUTH_USERS, Bucket.AUTH_ROLES):
         for _name, stored in member.store.scan(bucket):  # each record contains its name
-            record = _without_etcds_salt(stored) if bucket is Bucket.AUTH_USERS else stored
+            record = _without_etcds_salt(stored) if bucket is Bucket.AUTH_USERS else encode_role(stored)
             checksum = extend(checksum, b"%d %d %b" % (bucket, len(record), record))
     return checksum
 
@@ -67,6 +87,7 @@ class TableHistory:
         self.first = hash_tables(member)
         self._member = member
         self._users, self._leases, self._alarms = ({hashed} for hashed in self.first)
+        self._users.add(hash_users_as_stored(member))
         self._lessor, self._alarm_table = member.keyspace.leases, member.alarms
         member.authorization.after_each_change.append(self._record_users)
         self._lessor.on_change = self._leases.add
@@ -87,7 +108,7 @@ class TableHistory:
         )
 
     def _record_users(self) -> None:
-        self._users.add(_hash_users(self._member))
+        self._users |= {_hash_users(self._member), hash_users_as_stored(self._member)}
 
     def _record_alarms(self) -> None:
         self._alarms.add(_hash_alarms(self._member))

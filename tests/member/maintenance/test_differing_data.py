@@ -14,6 +14,7 @@ from miniraft.member.maintenance.comparison import UNKNOWN_MEMBER
 from miniraft.member.maintenance.corruption_checks import DataCheck, check_periodically
 from miniraft.member.maintenance.findings import DataDiffers, DataDisputed
 from miniraft.member.maintenance.witnesses import Provenance, Standing
+from miniraft.pb.auth_pb2 import Permission, Role
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
 from miniraft.pb.rpc_pb2 import (
     AlarmRequest,
@@ -22,6 +23,7 @@ from miniraft.pb.rpc_pb2 import (
     LeaseRevokeRequest,
     PutRequest,
 )
+from miniraft.storage.store import Bucket
 from tests.member.driven import DrivenCluster, complete, error_of
 from tests.member.harness import TICK_MS, entries_for, put
 
@@ -533,6 +535,66 @@ def test_passwords_that_each_member_of_etcd_has_salted_are_no_difference(salts):
 
 def test_a_password_from_etcd_differs_from_one_that_has_replaced_it():
     assert outcomes(with_passwords(["$2b$10$new", "$2a$10$old", "$2b$10$new"])) == "axa"
+
+
+def with_roles(*roles):
+    """Stores one role on each member. `read:a-b` permits reading from the key a up to b."""
+    cluster = cluster_with("a" * len(roles))
+    for node, words in zip(cluster.nodes, roles, strict=True):
+        role = Role(name=b"app")
+        for word in words.split():
+            kind, _, keys = word.partition(":")
+            key, _, end = keys.encode().partition(b"-")
+            role.keyPermission.append(Permission(permType=kind.upper(), key=key, range_end=end))
+        node.member.store.put(Bucket.AUTH_ROLES, role.name, role.SerializeToString())
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("third", "expected"),
+    [
+        ("read:a readwrite:a-b readwrite:a-b", "aaa"),
+        ("readwrite:a-b read:a", "aaa"),
+        ("read:a read:a-b readwrite:a-b", "aaa"),
+        ("read:a read:a-b write:a-b", "aaa"),
+        ("read:a read:a-b", "aax"),
+        ("read:a write:a-b write:a-b", "aax"),
+        ("read:a readwrite:a-c", "aax"),
+        ("readwrite:a-b", "aax"),  # it would refuse to revoke read:a
+    ],
+)
+def test_roles_are_compared_by_their_rights(third, expected):
+    usual = "read:a readwrite:a-b"
+    assert outcomes(with_roles(usual, usual, third)) == expected
+
+
+def compare_roles_as_stored(node):
+    """Makes a member answer as 0.13.0 does."""
+
+    async def answer_peer(_method, encoded):
+        answer = HashAnswer.FromString(await hash_questions.answer_hash(node.service, encoded))
+        answer.testimony.ClearField("rights_hash")
+        return answer.SerializeToString()
+
+    node.service.answer_peer = answer_peer
+
+
+@pytest.mark.parametrize(("third", "expected"), [("read:a read:a", "aaa"), ("write:a write:a", "aax")])
+def test_roles_are_compared_with_those_of_the_last_release(third, expected):
+    cluster = with_roles("read:a read:a", "read:a read:a", third)
+    for node in cluster.nodes[:2]:
+        compare_roles_as_stored(node)
+    may_serve, _ = begin(cluster, cluster.nodes[2])
+    cluster.tick(15 * SECOND)
+    assert (fates(cluster), may_serve.is_done) == (expected, expected == "aaa")
+
+
+def test_the_last_release_gets_the_hash_that_it_computes_itself():
+    cluster = with_roles(*["read:a read:a"] * 3)
+    question = HashQuestion(wants_testimony=True).SerializeToString()
+    answer = cluster.run(hash_questions.answer_hash(cluster.nodes[0].service, question))
+    cluster.tick(SECOND)
+    assert HashAnswer.FromString(answer.result()).testimony.users_hash == 3690459590  # recorded from 0.13.0
 
 
 def test_passwords_without_a_majority_cause_a_warning_and_nothing_else():
