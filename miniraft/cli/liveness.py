@@ -15,26 +15,20 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-def look_for_member(
-    client_urls: Sequence[str],
-    peer_urls: Sequence[str],
-    timeout_seconds: float,
-    *,
-    running_members_resolve: bool = False,
-) -> Probed:
+def look_for_member(client_urls: Sequence[str], peer_urls: Sequence[str], timeout_seconds: float) -> Probed:
     """Probes a member's URLs, and returns the strongest sign that it runs. See `common/absence.py`.
 
     As for a forced start, the peer URLs must show that it is absent. A client URL can only add a sign of
     life, because it may be meant for another network.
     """
     timeout_seconds = max(timeout_seconds, REFUSAL_SECONDS)
-    at_clients = [_probe(url, "/version", timeout_seconds, running_members_resolve) for url in client_urls]
-    at_peers = [_probe(url, "/members", timeout_seconds, running_members_resolve) for url in peer_urls]
+    at_clients = [_probe(url, "/version", timeout_seconds) for url in client_urls]
+    at_peers = [_probe(url, "/members", timeout_seconds) for url in peer_urls]
     signs = [found for found in at_clients if found.presence >= Presence.UNRESPONSIVE]
     return max([*signs, *at_peers], key=lambda found: found.presence, default=Probed())
 
 
-def _probe(url: str, path: str, timeout_seconds: float, running_members_resolve: bool) -> Probed:
+def _probe(url: str, path: str, timeout_seconds: float) -> Probed:
     try:
         url = address(url, tls=False)
     except ValueError:
@@ -45,10 +39,8 @@ def _probe(url: str, path: str, timeout_seconds: float, running_members_resolve:
         # If a proxy from the environment has failed too, the cause is the error of the direct attempt.
         evidence = evidence_in_error(url, error.__cause__ or error)
         is_open = evidence is Evidence.NO_ANSWER and _accepts_connections(url, timeout_seconds)
-        presence = presence_from(
-            evidence, is_port_open=is_open, running_members_resolve=running_members_resolve
-        )
-        return Probed(presence, unresponsive(url) if is_open else f"asking {url} fails with '{error}'")
+        seen = unresponsive(url) if is_open else f"asking {url} fails with '{error}'"
+        return Probed(presence_from(evidence, is_port_open=is_open), seen, evidence is Evidence.LOOKUP_FAILED)
     return Probed(Presence.RUNNING, f"a server answers at {url}")
 
 

@@ -20,7 +20,7 @@ from enum import IntEnum
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.absence import REPAIR_DNS, Presence
+from miniraft.common.absence import Presence
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -46,6 +46,7 @@ class Probed(NamedTuple):
 
     presence: Presence = Presence.GONE
     seen: str = ""
+    has_lookup_failed: bool = False
 
     @property
     def sign_of_life(self) -> str:
@@ -71,6 +72,7 @@ class Loss(NamedTuple):
     permission: Permission = Permission.NONE
     member_ids: frozenset[int] = frozenset()
     refusal: str = ""
+    caveat: str = ""  # what could not be checked, although the loss is accepted
 
     def check(self, words: Sequence[str]) -> None:
         """Raises AssertionError if the command `words` is more destructive than the declared loss permits.
@@ -104,12 +106,17 @@ def declare(text: str, members: Sequence[Observed]) -> Loss:
                 refusal=f"{member.name} is running: {member.sign_of_life}. To give up its data, stop it first"
             )
         if _may_be_running(member):
-            fix = "stop that process, or the proxy in front of it"
-            if member.probed.presence is Presence.UNRESOLVED:
-                fix = REPAIR_DNS
             doubt = f"{member.name} may be running: {member.probed.seen}"
-            return Loss(refusal=f"{doubt}. To give up its data, first {fix}")
-    return _check_quorum(frozenset(member.id for member in lost), members)
+            fix = "To give up its data, first stop that process, or the proxy in front of it"
+            return Loss(refusal=f"{doubt}. {fix}")
+    loss = _check_quorum(frozenset(member.id for member in lost), members)
+    unasked = ", ".join(member.name for member in lost if member.probed.has_lookup_failed)
+    if unasked and not loss.refusal:
+        return loss._replace(
+            caveat=f"--lost takes your word for {unasked}, because the host name does not resolve here. "
+            "That also happens to a running member while DNS fails, so check on its machine"
+        )
+    return loss
 
 
 def _may_be_running(member: Observed) -> bool:

@@ -40,7 +40,7 @@ def short_first_attempt(monkeypatch):
 
 @pytest.fixture
 def short_waits(monkeypatch, short_first_attempt):
-    """A starting member gives up on a silent peer after one short attempt."""
+    """A forced start gives up on a silent peer after one short attempt."""
     monkeypatch.setattr(presence, "WAIT_SECONDS", 0)
     monkeypatch.setattr(presence, "DNS_WAIT_SECONDS", 0)
 

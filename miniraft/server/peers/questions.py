@@ -99,17 +99,19 @@ class QuestionChannel:
 
 
 async def describe_peer(
-    url: str, tls: TlsOptions, timeout_ms: int, request: bytes = b""
+    url: str, tls: TlsOptions, timeout_ms: int, request: bytes = b"", *, ip_address: str = ""
 ) -> peer_pb2.DescribeReply:
     """Asks the member at `url` for its ids, state and member list. Raises DescribeError.
 
-    `request` is a serialized DescribeRequest, with which the caller may name itself.
+    `request` is a serialized DescribeRequest, with which the caller may name itself. With an
+    `ip_address`, the URL's host is not looked up.
     """
     connection: ClientConnection | None = None
     try:
-        await prepare(url)
+        if not ip_address:
+            await prepare(url)
         async with asyncio.timeout(timeout_ms / 1000):
-            connection = await dial(url, tls)
+            connection = await dial(url, tls, ip_address)
             answer = await connection.ask(SERVICE + DESCRIBE, request, timeout_ms)
         return peer_pb2.DescribeReply.FromString(answer)
     except (EtcdError, OSError) as error:

@@ -3,9 +3,9 @@
 | data directory | --initial-cluster-state | what happens                                                |
 |----------------|-------------------------|-------------------------------------------------------------|
 | has a log      | ignored                 | it restarts as the member that the log names                |
-| empty          | new                     | it forms a new cluster, unless a peer objects or cannot be  |
-|                |                         | asked (`presence.py`): then the start fails. A member that  |
-|                |                         | was removed and added again joins                           |
+| empty          | new                     | it waits for peers that may run but cannot be asked         |
+|                |                         | (`presence.py`), and forms a new cluster unless one objects.|
+|                |                         | A member that was removed and added again joins             |
 | empty          | existing                | it asks the others for its id, and waits for the leader     |
 
 Peers that are down now can object later, by the same rule: `member/identity/recognition.py`.
@@ -39,7 +39,7 @@ from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
 from miniraft.server.start.placement import Bootstrap, Join, Placement
-from miniraft.server.start.presence import Search, explain, may_be_running
+from miniraft.server.start.presence import Search, may_be_running
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -183,21 +183,11 @@ async def _running_peers(
 ) -> list[tuple[Introduction, Sequence[MemberInfo]]]:
     """Returns the introduction and member list of each other initial member that is already running.
 
-    Raises BootstrapError if one may be running but cannot be asked: it may have the data of this cluster.
-    If another one knows a leader, a cluster exists already, and that answer decides.
+    Waits as long as one may be running but cannot be asked: it may have the data of this cluster.
     """
     others = [member for member in first.members if member.id != first.member_id]
     findings = await may_be_running(others, Search(tls, is_first_start=True))
     answers = [finding.description for finding in findings.values() if finding.description is not None]
-    unasked = {member: finding for member, finding in findings.items() if finding.description is None}
-    if unasked and not any(answer.leader_id for answer in answers):
-        refusal = "this member forms no new cluster while another member may have the cluster's data, and "
-        way_on = (
-            "Start this member again once it can ask the others. If you know that a member has no data, it "
-            "is enough to stop whatever listens at its peer URL"
-        )
-        # The first cause counts, so the last one is only for errors that have none.
-        raise BootstrapError(Advice(refusal, explain(unasked, way_on), Cause("peer-unreachable")))
     return [(introductions.in_description(answer), introductions.members_in(answer)) for answer in answers]
 
 

@@ -46,10 +46,6 @@ if TYPE_CHECKING:
 class ComposeHeal(SelfHeal):
     """--self-heal for a member that shares the directory `shared` with the others."""
 
-    # Docker answers for each running container itself. It passes the name of a stopped one on to the host's
-    # resolver, which may fail instead of saying that there is no such name.
-    running_members_resolve = True
-
     def __init__(self, config: ServerConfig, shared: Path) -> None:
         super().__init__(config)
         self.words = words_in(Deployment.COMPOSE, config.name)

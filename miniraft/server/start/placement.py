@@ -57,7 +57,6 @@ class Placement(ABC):
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
     accepts_force_file = False  # see `force.py`
-    running_members_resolve = False  # even while DNS fails, so a failed lookup is like a silent machine
     desired_members = ""  # what it tells a leader that asks: see `DescribeReply`
     words = Words()  # for advice to whoever has set this member up
 

@@ -15,7 +15,6 @@ from miniraft.cli.splits import Standpoint, sides_of
 from miniraft.client import CompactedError, EtcdError, UnavailableError, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.transport.endpoints import address, connect, host_and_port, uses_tls
-from miniraft.common.deployment import Deployment
 from miniraft.common.gotext import humanize_bytes
 from miniraft.common.system import REFUSAL_SECONDS
 from miniraft.tools.doctor.facts import (
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from miniraft.client import Client
     from miniraft.client.transport.certificates import File
     from miniraft.client.transport.diagnosis import Cause
+    from miniraft.common.deployment import Deployment
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -252,11 +252,7 @@ class _Gatherer:
         from miniraft.cli.liveness import look_for_member
 
         facts = self._facts
-        look_for = partial(
-            look_for_member,
-            timeout_seconds=self._settings.timeout_seconds,
-            running_members_resolve=self._settings.container is Deployment.COMPOSE,
-        )
+        look_for = partial(look_for_member, timeout_seconds=self._settings.timeout_seconds)
         state = facts.state_of(member)
         if state is MemberState.SILENT or (state is MemberState.DOWN and has_never_joined(member)):
             # A member that waits on an empty directory serves no /members yet. So its peer URLs are asked

@@ -41,6 +41,8 @@ def steps(
     found = []
     if loss.refusal:
         found.append(Step(f"--lost is refused: {loss.refusal}.", action="refused"))
+    if loss.caveat:
+        found.append(Step(f"{loss.caveat}."))
     if loss.permission is not Permission.RECOVER:
         found += [*_causes(outcome), *_with_quorum(outcome, loss)]
     if outcome.saved is None:

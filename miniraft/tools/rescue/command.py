@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from miniraft.common.deployment import Deployment, container_deployment
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
 from miniraft.common.progress import Progress, saying_if_stopped
@@ -140,12 +139,7 @@ def _declared(lost: str, outcome: Outcome) -> Loss:
         if member.id in locked:
             return Observed(member.id, label(member), is_voter, f"it has locked {locked[member.id]}")
         # A further client URL may be a load balancer's.
-        probed = look_for_member(
-            member.client_urls[:1],
-            member.peer_urls,
-            _PROBE_TIMEOUT_SECONDS,
-            running_members_resolve=container_deployment(os.environ) is Deployment.COMPOSE,
-        )
+        probed = look_for_member(member.client_urls[:1], member.peer_urls, _PROBE_TIMEOUT_SECONDS)
         return Observed(
             member.id,
             label(member),

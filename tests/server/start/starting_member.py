@@ -21,9 +21,9 @@ def bootstrap_by_flags(config, directory):
 class StartingMember:
     """m1 is to be started; m2 is its peer."""
 
-    def __init__(self, tmp_path, scheme_of_m2="http", **changes):
+    def __init__(self, tmp_path, scheme_of_m2="http", host_of_m2="127.0.0.1", **changes):
         own, other = free_ports(2)
-        self.urls = {"m1": f"http://127.0.0.1:{own}", "m2": f"{scheme_of_m2}://127.0.0.1:{other}"}
+        self.urls = {"m1": f"http://127.0.0.1:{own}", "m2": f"{scheme_of_m2}://{host_of_m2}:{other}"}
         self.initial_cluster = ",".join(f"{name}={url}" for name, url in self.urls.items())
         self.config = single_config(
             tmp_path,

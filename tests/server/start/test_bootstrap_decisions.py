@@ -6,7 +6,6 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from miniraft.common.advice import split
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position, store_config, store_position
@@ -24,7 +23,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, single_config
 from tests.support.slow_peers import busy_peer, fake_peer, paused_process
 from tests.support.store_commits import commit_all
-from tests.support.waiting import run_with_timeout
+from tests.support.waiting import eventually, run_with_timeout
 
 pytestmark = pytest.mark.real_time
 
@@ -108,9 +107,12 @@ def test_peers_that_are_also_starting_do_not_prevent_bootstrap(tmp_path):
 
 
 @pytest.mark.parametrize("obstacle", ["another CA", "paused"])
-def test_no_cluster_is_formed_beside_a_peer_that_cannot_be_asked(
-    tmp_path, short_waits, monkeypatch, obstacle
+def test_no_cluster_is_formed_while_a_peer_cannot_be_asked(
+    tmp_path, short_first_attempt, monkeypatch, logged, obstacle
 ):
+    def warnings():
+        return [fields for level, message, fields in logged if level == "warn" and "m2 is running" in message]
+
     async def scenario():
         m1 = StartingMember(tmp_path, scheme_of_m2="https")
         issued = CertificateAuthority(tmp_path).issue("m2", ("127.0.0.1",))
@@ -121,18 +123,20 @@ def test_no_cluster_is_formed_beside_a_peer_that_cannot_be_asked(
                 monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
                 tls = TlsOptions(cert_file=issued.cert_file, key_file=issued.key_file)
                 await peer.enter_async_context(fake_peer(m1.urls["m2"], m1.description(), tls))
-            with pytest.raises(
-                BootstrapError, match=f"m2 .*{m1.urls['m2']}.*stop whatever listens"
-            ) as refused:
-                await m1.start()
-        m1.close()
-        assert [path.name for path in m1.directory.root.iterdir()] == ["lock"]
-        return split(str(refused.value)).cause
+            starting = asyncio.create_task(m1.start())
+            await eventually(warnings)
+            assert not starting.done()
+            assert not m1.directory.has_log()
+        m1.close(await starting)
 
-    assert asyncio.run(scenario()) == ("peer-unreachable" if obstacle == "paused" else "unknown-ca")
+    monkeypatch.setattr("miniraft.server.start.presence._REMINDER_SECONDS", 0.01)
+    monkeypatch.setattr("miniraft.server.start.presence._PAUSE_SECONDS", 0.01)
+    asyncio.run(scenario())
+    assert warnings()[0]["cause"] == ("peer-unreachable" if obstacle == "paused" else "unknown-ca")
+    assert "stop whatever listens" in warnings()[0]["fix"]
 
 
-def test_a_late_member_is_not_kept_out_of_a_cluster_with_a_leader_by_a_paused_peer(tmp_path, monkeypatch):
+def test_a_late_member_is_not_kept_out_of_a_cluster_with_a_leader_by_a_paused_peer(tmp_path):
     async def scenario():
         cluster = TestCluster(tmp_path, 5, unsafe_no_fsync=True)
         try:
@@ -142,7 +146,6 @@ def test_a_late_member_is_not_kept_out_of_a_cluster_with_a_leader_by_a_paused_pe
         finally:
             await cluster.__aexit__()
 
-    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 3600)
     run_with_timeout(scenario(), PATIENCE_SECONDS)
 
 

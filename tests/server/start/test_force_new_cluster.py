@@ -12,13 +12,14 @@ import pytest
 from miniraft.api.operations import COMMANDS
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.identity import read_identity
-from miniraft.datadir.layout import FORMAT, format_file
+from miniraft.datadir.layout import FORMAT, format_file, peers_file
 from miniraft.datadir.set_aside import FormerData
 from miniraft.member.config import MemberConfig
 from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster, write_new_cluster
 from miniraft.member.start.restore import restore_member
 from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
+from miniraft.server.peers.address_book import AddressBook, KnownPeer
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.server import RunningServer, StartError, start_server
 from miniraft.server.start.bootstrap import bootstrap
@@ -198,10 +199,10 @@ def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_pat
     assert "does-not-start.md" in text, "it may be a proxy that cannot be stopped"
 
 
-def tls_of_m1_and_m2(tmp_path):
+def tls_of_m1_and_m2(tmp_path, host_of_m2="127.0.0.1"):
     """m2 accepts m1's certificate only from an address that the name m1.test has."""
     authority = CertificateAuthority(tmp_path)
-    m1, m2 = authority.issue("m1", ("m1.test",)), authority.issue("m2", ("127.0.0.1",))
+    m1, m2 = authority.issue("m1", ("m1.test",)), authority.issue("m2", (host_of_m2,))
     common = TlsOptions(trusted_ca_file=authority.cert_file, require_client_certificate=True)
     return (
         replace(common, client_cert_file=m1.cert_file, client_key_file=m1.key_file),
@@ -263,7 +264,7 @@ def test_a_forced_start_waits_until_dns_has_its_new_address(tmp_path, monkeypatc
 
     resolver = Resolver(monkeypatch)
     resolver.hosts["m1.test"] = ["127.0.0.9"]
-    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("miniraft.server.start.presence._PAUSE_SECONDS", 0.01)
     monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     monkeypatch.setattr("miniraft.server.start.presence._LATER_TIMEOUT_MS", 60_000)
@@ -294,7 +295,7 @@ def test_a_member_that_has_refused_is_not_lost_because_a_later_attempt_fails(tmp
 
     resolver, failures = Resolver(monkeypatch), []
     monkeypatch.setattr("miniraft.server.peers.questions.explain_failure", explain_and_note)
-    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("miniraft.server.start.presence._PAUSE_SECONDS", 0.01)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
     asyncio.run(scenario())
 
@@ -313,6 +314,31 @@ def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged
         assert f"{m1.urls['m2']} leads to this process" in [fields.get("reason") for _, _, fields in logged]
 
     Resolver(monkeypatch)
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("refuses", [False, True], ids=["it answers", "it cannot resolve the caller either"])
+def test_a_member_whose_name_fails_is_asked_at_its_last_address(tmp_path, monkeypatch, refuses):
+    async def scenario():
+        m1 = await formed(tmp_path, scheme_of_m2="https", host_of_m2="m2.test")
+        (m2,) = (member for member in m1.initial.members if member.name == "m2")
+        book = AddressBook(peers_file(m1.directory.root))
+        book.note(m2.id, KnownPeer(m1.urls["m2"], "127.0.0.1", bytes(32)), {m2.id})
+        await book.close()
+        own_tls, peer_tls = tls_of_m1_and_m2(tmp_path, host_of_m2="m2.test")
+        if not refuses:
+            resolver.hosts["m1.test"] = ["127.0.0.1"]
+        listening = m1.urls["m2"].replace("m2.test", "127.0.0.1")
+        async with fake_peer(listening, m1.description(member_id=m2.id), peer_tls):
+            with pytest.raises(BootstrapError, match="is not covered" if refuses else "it answers at"):
+                await bootstrap(m1.config, m1.directory, own_tls, ByFlags(), force=Force.FLAG)
+        m1.close()
+
+    resolver = Resolver(monkeypatch)
     monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence.DNS_WAIT_SECONDS", 0)
     monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)

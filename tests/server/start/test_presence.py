@@ -1,21 +1,18 @@
-"""What a starting member concludes from each thing that it may find at another member's peer URL."""
+"""What a forced start concludes at real sockets. `test_ordinary_starts.py` has resolvers and first starts."""
 
 import asyncio
 import errno
-import socket
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import pytest
 
 from miniraft.common.absence import Presence
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import DescribeReply
-from miniraft.server.start.compose import ComposeHeal
 from miniraft.server.start.presence import Search, may_be_running
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
-from tests.support.resolver import Resolver
 from tests.support.slow_peers import fake_peer, paused_process, waits
 from tests.support.waiting import eventually
 
@@ -30,9 +27,9 @@ def member(number, *urls):
     return MemberInfo(number, f"m{number}", urls, (), False)
 
 
-async def presences(*members, tls=None, **search):
+async def presences(*members, tls=None):
     """Returns what is found of each member; GONE for all that a start may overlook."""
-    findings = await may_be_running(members, Search(tls or TlsOptions(), **search))
+    findings = await may_be_running(members, Search(tls or TlsOptions()))
     return [findings[each].presence if each in findings else Presence.GONE for each in members]
 
 
@@ -42,13 +39,8 @@ def one_attempt(monkeypatch):
         monkeypatch.setattr(f"miniraft.server.start.presence.{name}", value)
 
 
-either_start = pytest.mark.parametrize("is_first_start", [False, True])
-
-
-def test_a_refused_connection_and_a_name_that_does_not_resolve_need_no_wait(monkeypatch, logged):
-    Resolver(monkeypatch)
-    found = asyncio.run(presences(member(2, new_url()), member(3, "http://dead-pod.test:2380")))
-    assert (found, waits(logged)) == ([Presence.GONE, Presence.GONE], [])
+def test_a_refused_connection_needs_no_wait(logged):
+    assert (asyncio.run(presences(member(2, new_url()))), waits(logged)) == ([Presence.GONE], [])
 
 
 @pytest.mark.parametrize(
@@ -84,11 +76,10 @@ def test_all_members_are_asked_before_any_has_been_given_up(short_first_attempt,
     assert asyncio.run(scenario()) == [Presence.GONE, Presence.GONE]
 
 
-@either_start
 @pytest.mark.parametrize(
     "mistake", ["another CA", "another host", "no common version", "no certificate", "http"]
 )
-def test_a_failed_handshake_is_no_proof_of_absence(tmp_path, one_attempt, mistake, is_first_start):
+def test_a_failed_handshake_is_no_proof_of_absence(tmp_path, one_attempt, mistake):
     authority = CertificateAuthority(tmp_path)
     issued = authority.issue("m2", ("m9.test",) if mistake == "another host" else ("127.0.0.1",))
     listening = TlsOptions(
@@ -108,12 +99,11 @@ def test_a_failed_handshake_is_no_proof_of_absence(tmp_path, one_attempt, mistak
         url = plain.replace("http:", "https:")
         async with fake_peer(url, DescribeReply(is_empty=True), listening):
             listed = member(2, plain if mistake == "http" else url)
-            return await presences(listed, tls=calling, is_first_start=is_first_start)
+            return await presences(listed, tls=calling)
 
     assert asyncio.run(scenario()) == [Presence.UNKNOWN]
 
 
-@either_start
 @pytest.mark.parametrize(
     "error",
     [
@@ -122,9 +112,9 @@ def test_a_failed_handshake_is_no_proof_of_absence(tmp_path, one_attempt, mistak
         ValueError("unforeseen"),
     ],
 )
-def test_a_failure_of_the_caller_is_no_proof_of_absence(monkeypatch, one_attempt, error, is_first_start):
+def test_a_failure_of_the_caller_is_no_proof_of_absence(monkeypatch, one_attempt, error):
     monkeypatch.setattr("miniraft.server.peers.questions.dial", AsyncMock(side_effect=error))
-    assert asyncio.run(presences(member(2, new_url()), is_first_start=is_first_start)) == [Presence.UNKNOWN]
+    assert asyncio.run(presences(member(2, new_url()))) == [Presence.UNKNOWN]
 
 
 def test_a_socket_that_does_not_exist_is_proof(tmp_path, logged):
@@ -136,34 +126,3 @@ def test_a_host_without_a_route_counts_as_lost_only_after_the_wait(monkeypatch, 
     no_route = AsyncMock(side_effect=OSError(errno.EHOSTUNREACH, "no route"))
     monkeypatch.setattr("miniraft.server.peers.questions.dial", no_route)
     assert (asyncio.run(presences(member(2, new_url()))), waits(logged)) == ([Presence.GONE], ["m2"])
-
-
-@pytest.fixture
-def failing_resolver(monkeypatch):
-    resolver = Resolver(monkeypatch)
-    resolver.before_answer = Mock(side_effect=socket.gaierror(socket.EAI_AGAIN, "no answer"))
-    return resolver
-
-
-@either_start
-def test_a_resolver_that_fails_is_no_proof_of_absence(failing_resolver, one_attempt, logged, is_first_start):
-    found = asyncio.run(presences(member(2, "http://m2.test:2380"), is_first_start=is_first_start))
-    assert found == [Presence.UNRESOLVED]
-    assert [(level, fields["cause"]) for level, _, fields in logged] == [("warn", "dns")]
-
-
-def test_the_wait_for_the_resolver_ends_with_its_answer(failing_resolver, monkeypatch, logged):
-    async def scenario():
-        asking = asyncio.create_task(presences(member(2, "http://m2.test:2380")))
-        await eventually(lambda: waits(logged))
-        failing_resolver.before_answer = Mock()
-        return await asking
-
-    monkeypatch.setattr("miniraft.server.start.presence._DNS_PAUSE_SECONDS", 0.01)
-    assert asyncio.run(scenario()) == [Presence.GONE]
-
-
-def test_under_compose_a_failed_lookup_counts_as_lost_after_the_wait(failing_resolver, one_attempt, logged):
-    stopped = member(2, "http://n2:2380")
-    found = asyncio.run(presences(stopped, running_members_resolve=ComposeHeal.running_members_resolve))
-    assert (found, waits(logged)) == ([Presence.GONE], ["m2"])

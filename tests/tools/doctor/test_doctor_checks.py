@@ -381,8 +381,17 @@ def test_lost_needs_the_same_evidence_as_a_forced_start(presence, name):
     facts.members[2].name = name
     accepted = {Presence.GONE, Presence.UNREACHABLE}
     if not name:  # it has never joined, perhaps because its URL is wrong
-        accepted |= {Presence.UNRESOLVED, Presence.UNKNOWN, Presence.REFUSING}
+        accepted |= {Presence.UNKNOWN, Presence.REFUSING}
     assert ("member remove" in str(judge(facts))) == (presence in accepted)
+
+
+@pytest.mark.parametrize("has_lookup_failed", [False, True])
+def test_lost_says_that_a_failed_lookup_proves_nothing(has_lookup_failed):
+    facts = cluster(lost="3", probed={3: Probed(Presence.UNREACHABLE, "seen", has_lookup_failed)})
+    del facts.answering[2]
+    report = str(judge(facts))
+    assert "member remove" in report
+    assert ("--lost takes your word for n3" in report) == has_lookup_failed
 
 
 @pytest.mark.parametrize("applied_index", [40, 50])

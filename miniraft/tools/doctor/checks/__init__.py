@@ -45,6 +45,8 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     unchecked = list(facts.unchecked)
     if loss.refusal:
         unchecked.append(Unchecked(f"How to replace {facts.lost}", f"--lost is refused: {loss.refusal}"))
+    if loss.caveat:
+        unchecked.append(Unchecked("Whether the lost members are stopped", loss.caveat))
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
     checks = sorted(CHECKS, key=lambda check: _MODULES.index(check[0].__module__))
