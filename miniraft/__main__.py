@@ -158,8 +158,13 @@ def _start(loaded: Loaded, words: list[str]) -> int:
         from pathlib import Path
 
         from miniraft.datadir.layout import is_etcds_directory
+        from miniraft.datadir.mixtures import explain_hidden_log
 
-        needs_migration = is_etcds_directory(Path(config.data_directory))
+        root = Path(config.data_directory)
+        if problem := explain_hidden_log(root, Path(config.wal_directory)):
+            log.event("fatal", "cannot start", fallback_cause="start-failed", error=problem)
+            return 1
+        needs_migration = is_etcds_directory(root)
     if needs_migration:
         from miniraft.tools.migrate.in_place.start import migrate_at_start
 

@@ -14,6 +14,8 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.procedures import RESTORE_RECIPE
 from miniraft.datadir import layout
 from miniraft.datadir.identity import is_restored_lineage, read_identity, restored_lineage
 from miniraft.datadir.keyspace.lmdb_file import check_structure
@@ -23,6 +25,7 @@ from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
 from miniraft.member.start.revision_bump import is_marked_by_force
 from miniraft.storage.keyspace.encoding import FINISHED_COMPACTION_KEY, SCHEDULED_COMPACTION_KEY
+from miniraft.storage.log.records import MAGIC_BYTES
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.store import Bucket
 
@@ -30,6 +33,38 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.storage.log.recovery import RecoveredLog
+
+
+def explain_hidden_log(root: Path, wal: Path) -> str:
+    """Returns an error if --wal-dir hides a log, and has none for this keyspace; otherwise nothing. Blocks.
+
+    Beside a log of the program that wrote the keyspace, the hidden one may be an old copy. This changes
+    nothing and needs no lock, so it comes before every kind of start, also before a migration from etcd.
+    """
+    try:
+        hidden = layout.hidden_log(root, wal)
+        if hidden is None or (any(wal.glob("*.wal")) and _is_own_log(wal) == layout.is_own_directory(root)):
+            return ""
+    except OSError:
+        return ""  # the start reports that, if it needs the file
+    return Advice(
+        Cause("mixed-histories"),
+        f"--wal-dir={wal} has no log for the data in {root}, but there is one in {hidden}. That happens "
+        "after a restore without --wal-dir. Nothing was changed",
+        Fix(". "),
+        "If you have just restored this member, move the data directory and that --wal-dir aside, and "
+        f"restore again with --wal-dir: see {RESTORE_RECIPE}. Otherwise check --wal-dir, and that its disk "
+        "is mounted",
+    )
+
+
+def _is_own_log(wal: Path) -> bool:
+    """Whether miniraft, and not etcd, has written a segment in this directory."""
+    for segment in wal.glob("*.wal"):
+        with segment.open("rb") as file:
+            if file.read(len(MAGIC_BYTES)) == MAGIC_BYTES:
+                return True
+    return False
 
 
 def explain_refused_log(root: Path, wal: Path) -> str:
@@ -72,8 +107,7 @@ def find_mixture(root: Path, wal: Path, recovered: RecoveredLog, store: LmdbStor
     # beside its own log's entries, if the member has stopped before it has stored the first of them.
     if not _is_just_restored(store) or not recovered.entries:
         return ""
-    hidden = layout.default_log_directory(root)
-    if any(hidden.glob("*.wal")) and not hidden.samefile(wal):
+    if hidden := layout.hidden_log(root, wal):
         return f"the keyspace was restored with the log in {hidden}, but --wal-dir is {wal}"
     if is_restored_lineage(identity.lineage):
         if not _may_have_been_compacted(store) and restored_lineage(store) != identity.lineage:

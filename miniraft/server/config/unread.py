@@ -10,6 +10,8 @@ A setting that was not read is accepted if another one has the same effect. A va
 accepted if the settings in effect name another value for it. For example, a package's systemd unit may set
 ETCD_DATA_DIR, while the operator's file has its own `data-dir`. A flag is not, because whoever has written
 the command line has named the file there too, and we cannot know which of the two values is meant.
+
+A name or a directory is accepted if the directory in use has the member's data, and the other one has none.
 """
 
 from __future__ import annotations
@@ -17,8 +19,10 @@ from __future__ import annotations
 import difflib
 import os
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.datadir.layout import may_hold_data
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.settings import FLAGS
 
@@ -106,21 +110,53 @@ def flag_meant_by_variable(variable: str) -> str:
 
 def check_unread(
     unread: Iterable[Unread], given: Mapping[str, Any], config: ServerConfig, *, has_data: bool
-) -> None:
+) -> str:
     """Raises ConfigError if it is dangerous to ignore one of the settings.
 
     `given` are the settings that were read, by the name of their flag, and `config` is their result.
+    If a name or a directory is ignored, returns a sentence that says where the data is.
     """
+    caution = ""
     for setting in unread:
+        if _is_in_effect(setting, config):
+            continue
         default = FLAGS[setting.flag].default
         is_given = given.get(setting.flag, default) != default
-        if _is_in_effect(setting, config) or (is_given and not setting.is_flag):
-            continue
-        if danger := _danger(setting, config, is_given=is_given, has_data=has_data):
-            raise ConfigError(
-                f"{setting.written} would be ignored, because {setting.reason}. {danger}",
-                f"set --{setting.flag} where it takes effect, or remove {setting.written} if it is not meant",
-            )
+        danger = _danger(setting, is_given=is_given, has_data=has_data)
+        fix = f"set --{setting.flag} where it takes effect, or remove {setting.written} if it is not meant"
+        if directories := _directories(setting, config):
+            used, named = directories
+            danger = f"The member would use {used}, and not {named}"
+            match may_hold_data(Path(used)), may_hold_data(Path(named)):
+                case False, False:
+                    danger += ". Neither has data yet"
+                case True, False:
+                    danger = ""
+                    caution = f"The data is in {used}, so move it before {setting.written} takes effect"
+                case False, True:
+                    caution = f"The data is in {named}"
+                    danger += ", which has the data"
+                    fix = f"set --{setting.flag} where it takes effect"
+                case True, True:
+                    caution = f"The data in use is in {used}, and {named} has other data"
+                    danger += ". Both have data, and etcd would use the first"
+        if danger and (setting.is_flag or not is_given):
+            raise ConfigError(f"{setting.written} would be ignored, because {setting.reason}. {danger}", fix)
+    return caution
+
+
+def _directories(setting: Unread, config: ServerConfig) -> tuple[str, str] | None:
+    """Returns the directory in use and the one that a setting asks for, if it asks for one."""
+    if not setting.value or setting.value == FLAGS[setting.flag].default:
+        return None
+    match setting.flag:
+        case "data-dir":
+            return config.data_directory, str(setting.value)
+        case "name" if not config.data_dir:
+            return config.data_directory, f"{setting.value}.etcd"
+        case "wal-dir":
+            return config.wal_directory, str(setting.value)
+    return None
 
 
 def _is_in_effect(setting: Unread, config: ServerConfig) -> bool:
@@ -137,17 +173,13 @@ def _is_in_effect(setting: Unread, config: ServerConfig) -> bool:
     return bool(setting.value == getattr(config, FLAGS[setting.flag].field))
 
 
-def _danger(setting: Unread, config: ServerConfig, *, is_given: bool, has_data: bool) -> str:
+def _danger(setting: Unread, *, is_given: bool, has_data: bool) -> str:
     """Returns a sentence on what could go wrong without the setting; empty if ignoring it is harmless."""
     name = setting.flag
     if name in _SAFE_BY_DEFAULT:
         return "The file has another value, which may be less safe" if is_given else ""
     if not setting.value or setting.value == FLAGS[name].default:
         return ""  # it asks for nothing
-    if name == "data-dir" or (name == "name" and not config.data_dir):
-        return f"The member would use the data directory {config.data_directory}"
-    if name == "wal-dir":
-        return f"The member would use the write-ahead log in {config.wal_directory}"
     if name in _WAYS_TO_JOIN and not has_data:
         return "The member could form a cluster of its own"
     if name in _RESTRICTIONS:

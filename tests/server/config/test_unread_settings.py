@@ -11,7 +11,7 @@ from miniraft.server.config.settings import FLAGS
 from tests.support.certificates import CertificateAuthority
 
 THREE = "default=http://localhost:2380,b=http://localhost:22380,c=http://localhost:32380"
-OTHER_DATA = "would use the data directory default.etcd"
+OTHER_DATA = "would use default.etcd, and not"
 OWN_CLUSTER = "could form a cluster of its own"
 OPEN = "could admit those"
 
@@ -35,9 +35,9 @@ def with_file(text, beside=""):
         ("max-wals: 7", "--data-dir=data", OTHER_DATA),
         ("max-wals: 7", "ETCD_DATA_DIR=data", OTHER_DATA),
         ("", "ETCD_DATA_DIR=data", OTHER_DATA),
-        ("data-dir: other", "--data-dir=data", "would use the data directory other"),
+        ("data-dir: other", "--data-dir=data", "would use other, and not data. Neither has data"),
         ("max-wals: 7", "--name=n1", OTHER_DATA),
-        ("max-wals: 7", "--wal-dir=wal", "would use the write-ahead log in default.etcd"),
+        ("max-wals: 7", "--wal-dir=wal", "would use default.etcd/member/wal, and not wal"),
         ("max-wals: 7", f"--initial-cluster={THREE}", OWN_CLUSTER),
         ("max-wals: 7", "ETCD_INITIAL_CLUSTER_STATE=existing", OWN_CLUSTER),
         ("max-wals: 7", "--client-cert-auth", OPEN),
@@ -105,6 +105,52 @@ def test_a_key_that_is_not_read_is_refused(text, flag, reason):
 )
 def test_a_harmless_one_is_accepted(text, beside):
     assert with_file(text, beside).config == with_file(text).config
+
+
+OTHER_PLACES = [  # the file, what is beside it, and the log that the ignored setting leads to
+    ("max-wals: 7", "ETCD_DATA_DIR=data", "data/member/wal"),
+    ("max-wals: 7", "--data-dir=data", "data/member/wal"),
+    ("max-wals: 7", "--name=data", "data.etcd/member/wal"),
+    ("max-wals: 7", "--wal-dir=data", "data"),
+    ("data_dir: data", "", "data/member/wal"),
+    ("max-wals: 7\n---\ndata-dir: data", "", "data/member/wal"),
+]
+
+
+def write_log(directory):
+    Path(directory).mkdir(parents=True)
+    Path(directory, "0.wal").touch()
+
+
+@pytest.mark.parametrize(("text", "beside"), [place[:2] for place in OTHER_PLACES])
+def test_a_member_starts_on_its_data_if_the_ignored_directory_has_none(text, beside):
+    write_log("default.etcd/member/wal")
+    Path("data/lost+found").mkdir(parents=True)
+    loaded = with_file(text, beside)
+    assert loaded.config.wal_directory == "default.etcd/member/wal"
+    assert len(loaded.warnings) == (not beside.startswith("ETCD_"))
+    for warning in loaded.warnings:
+        assert "The data is in default.etcd" in warning.fields["fix"]
+
+
+@pytest.mark.parametrize(("text", "beside", "log"), OTHER_PLACES)
+def test_the_error_says_that_the_ignored_directory_has_data(text, beside, log):
+    write_log(log)
+    with pytest.raises(ConfigError, match=r"and not data(\.etcd)?, which has the data") as caught:
+        with_file(text, beside)
+    assert "remove" not in caught.value.fix
+    write_log("default.etcd/member/wal")
+    with pytest.raises(ConfigError, match="Both have data"):
+        with_file(text, beside)
+
+
+def test_other_messages_about_an_ignored_directory_say_where_the_data_is():
+    write_log("default.etcd/member/wal")
+    (warning,) = load([], {"ETCD_DATADIR": "data"}).warnings
+    assert warning.fields["fix"].startswith("The data is in default.etcd, so move it")
+    with pytest.raises(ConfigError, match="heartbeat-interval") as caught:
+        with_file("data_dir: data\nheartbeat-interval: 9000")
+    assert "The data is in default.etcd" in caught.value.fix
 
 
 def test_a_member_with_data_does_not_need_the_flags_that_find_its_cluster():
