@@ -26,7 +26,7 @@ RESTORE_FLAGS = (
         "bump-revision",
         UNSIGNED,
         None,
-        "raise the revision by at least this much; 0 keeps it, and the history",
+        "raise the revision by this much, or to the clock's; 0 keeps it, and the history",
     ),
     switch("mark-compacted", "mark the bumped revision as compacted (goes with --bump-revision)"),
     unsigned("initial-memory-map-size", "accepted for compatibility, without effect"),

@@ -19,8 +19,8 @@ A forced start bumps nothing if the member was already the only one, unless a pe
 directory is stale.
 
 The revision grows by 100,000 for each second since the beginning of 2025, and stays below 10^14. The term has
-eight digits or more. The leader ignores a clock that gives a number below the backup's revision, or that
-shows a year after 2053. It then adds at least a billion to the revision, and logs a warning.
+eight digits or more. The leader ignores a clock that shows a year after 2053, or that is behind the revision
+although no amount explains that. It then adds at least a billion to the revision, and logs a warning.
 """
 
 from __future__ import annotations
@@ -53,22 +53,26 @@ class Bump(NamedTuple):
     """The revision from which a cluster continues."""
 
     revision: int
-    is_by_clock: bool  # False: the clock is wrong, or was wrong at an earlier bump
+    is_by_clock: bool  # False: the clock is wrong, or an earlier bump has gone beyond it
 
 
-def choose_bump(revision: int, unix_seconds: float) -> Bump:
+def choose_bump(revision: int, unix_seconds: float, *, has_amount: bool = False) -> Bump:
     """Returns the revision from which a cluster that is at `revision` continues.
 
     That is the time, counted in revisions. It has no minimum distance from `revision`, because that would put
     a cluster ahead of the clock: if a backup made just after one restore were bumped by a billion, the next
-    restore within three hours, of an older backup, would take the revision back.
+    restore within three hours, of an older backup, would take the revision back. `has_amount` says that a
+    restore has just added to `revision`, which may have put it ahead of a right clock.
 
     If the time is of no use, at least a billion is added. The amount still varies with the clock, so that
     two restores of one backup are unlikely to use the same revisions.
     """
     by_clock = revision_at(unix_seconds)
-    if max(revision, MIN_BUMP) < by_clock <= _MAX_BY_CLOCK:
-        return Bump(by_clock, is_by_clock=True)
+    if MIN_BUMP < by_clock <= _MAX_BY_CLOCK:
+        if revision < by_clock or has_amount:
+            return Bump(max(by_clock, revision + 1), is_by_clock=True)
+        if revision <= by_clock + MIN_BUMP:  # as after etcdutl's billion, which must not grow into days
+            return Bump(by_clock + 2 * MIN_BUMP, is_by_clock=False)
     by_amount = min(revision + MIN_BUMP + by_clock % _AMOUNT_SPREAD, _MAX_BY_AMOUNT)
     return Bump(max(by_amount, revision + 1), is_by_clock=False)
 
@@ -115,6 +119,7 @@ class BumpProposer:
         self._host = host
         self._proposed_in_term = 0
         self._log_at_ms = 0
+        self._was_compacting = member.keyspace.is_compacting
 
     def tick(self) -> None:
         """Appends the entry to the log if the bump is due, and no earlier entry can still make it."""
@@ -124,7 +129,8 @@ class BumpProposer:
         if not is_up_to_date or raft.leader != member.member_id or self._proposed_in_term == raft.term:
             return
         now, keyspace = self._host.unix_seconds(), member.keyspace
-        # An amount leaves the same trace as a bump of the backup's own cluster that no write has followed.
+        # An amount leaves the same trace as a bump of the backup's own cluster that no write has followed,
+        # except that its compaction is still to be done when the member starts.
         has_amount = keyspace.is_compacted_by_bump and keyspace.compact_revision == keyspace.revision
         if revision_at(now) < 0 and not has_amount:
             self._log_wait()
@@ -132,7 +138,7 @@ class BumpProposer:
         if raft.term < term_at(now) - _ELECTION_SECONDS and revision_at(now) <= _MAX_BY_CLOCK:
             raft.campaign_in(term_at(now))
             return
-        bump = choose_bump(keyspace.revision, now)
+        bump = choose_bump(keyspace.revision, now, has_amount=has_amount and self._was_compacting)
         request = BumpRevision(revision=bump.revision).SerializeToString()
         if member.requests.writes.append_own(raft, RequestKind.BUMP_REVISION, request, raft.term):
             self._proposed_in_term = raft.term
@@ -146,7 +152,7 @@ class BumpProposer:
                 "waiting for this machine's clock to be set: the new revision cannot come from before 2025",
                 cause="clock-not-set",
                 fix="set the clock, or stop this member until another one leads. Without any right clock, "
-                "restore with --bump-revision and --mark-compacted",
+                "restore with --mark-compacted and a --bump-revision of more than a billion",
             )
 
     def _log(self, bump: Bump) -> None:
@@ -158,7 +164,8 @@ class BumpProposer:
                 "warn",
                 "the new revision cannot be taken from the clock, which is wrong or is behind the data",
                 cause="doubtful-setting",
-                fix="check this machine's clock. If the cluster has been restored or forced before, clients "
-                "may have seen higher revisions, so restart the programs that watch keys or hold locks",
+                fix="check this machine's clock, unless an earlier --bump-revision explains it. If the "
+                "cluster has been restored or forced before, clients may have seen higher revisions, so "
+                "restart the programs that watch keys or hold locks",
                 **revisions,
             )

@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
-from miniraft.common.revision_clock import term_at
+from miniraft.common.revision_clock import revision_at, term_at
 from miniraft.errors import Compacted
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal, split_proposal
 from miniraft.member.start.bootstrap import plan_new_cluster, seed_store
-from miniraft.member.start.revision_bump import choose_bump, is_marked_for_bump, mark_for_bump
+from miniraft.member.start.revision_bump import BumpProposer, choose_bump, is_marked_for_bump, mark_for_bump
 from miniraft.pb.log_pb2 import BumpRevision
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest
 from miniraft.raft.entry import Entry, EntryKind
@@ -51,6 +51,12 @@ def test_the_latest_time_that_is_believed_leaves_room_for_many_bumps():
     for attempt in range(100):
         revision = choose_bump(revision, NOW + attempt * 86400).revision
     assert revision < 10**14
+
+
+def test_a_cluster_that_is_hours_ahead_of_the_clock_does_not_get_days_ahead():
+    revision = revision_at(NOW) + 10**9
+    first, second = choose_bump(revision, NOW + 60), choose_bump(revision, NOW + 120)
+    assert revision + 10**9 <= first.revision < second.revision < revision_at(NOW + 6 * 3600)
 
 
 # The keyspace ---------------------------------------------------------------------------------
@@ -184,6 +190,20 @@ def test_the_amount_of_a_restore_is_a_minimum_and_needs_no_clock(cluster, monkey
     (revision,) = {node.member.keyspace.revision for node in cluster.nodes}
     assert amount < revision < 2**63
     assert revision >= choose_bump(1, clock).revision
+
+
+@pytest.mark.parametrize("is_from_restore", [True, False], ids=["an amount", "the backup's own bump"])
+def test_only_an_amount_explains_a_revision_that_is_ahead_of_the_clock(cluster, is_from_restore):
+    ahead = revision_at(NOW) + 10**9
+    for node in cluster.nodes:
+        node.member.keyspace.skip_to(ahead)
+        while not is_from_restore and node.member.keyspace.compact_step(100):
+            pass
+        node.service._bump_proposer = BumpProposer(node.member, node.driver)  # as at its start
+    cluster.tick(5)
+    (revision,) = {node.member.keyspace.revision for node in cluster.nodes}
+    expected = (ahead + 1, []) if is_from_restore else (ahead + 10**9, ["doubtful-setting"])
+    assert (revision, cluster.nodes[0].driver.warnings) == expected
 
 
 def test_a_leader_warns_of_a_clock_that_is_far_ahead(cluster, monkeypatch):

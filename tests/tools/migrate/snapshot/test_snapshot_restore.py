@@ -14,12 +14,14 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.identity import read_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.layout import keyspace_file
 from miniraft.etcd_files.bolt.pages import BoltError
 from miniraft.etcd_files.snapshot.contents import SnapshotError
 from miniraft.etcd_files.snapshot.status import snapshot_status
 from miniraft.etcd_files.snapshot.store_contents import StoreContents
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import load_position
+from miniraft.member.start.revision_bump import is_marked_for_bump
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
@@ -196,6 +198,23 @@ def test_a_bump_marks_all_earlier_revisions_as_compacted(tmp_path):
     with closing(LmdbStore(tmp_path / "data" / "member" / "snap" / "db")) as store:
         keyspace = Keyspace(store)
         assert (keyspace.revision, keyspace.compact_revision) == (bumped, bumped)
+
+
+@pytest.mark.parametrize(
+    ("revision", "amount", "added"),
+    [(5 * 10**9, 10**9, 10**9), (6 * 10**12, 10**9, 0), (6 * 10**12, 1000, 0), (6 * 10**12, 10**10, 10**10)],
+)
+def test_the_clock_replaces_the_usual_amount_if_the_backups_revision_is_from_it(
+    tmp_path, revision, amount, added
+):
+    snapshot = exported_snapshot(tmp_path)
+    earlier_amount = revision - restore(snapshot, tmp_path / "plain").revision
+    restore(snapshot, tmp_path / "earlier", bump_revision=earlier_amount)
+    backup = keyspace_file(tmp_path / "earlier")
+    restored = restore(backup, tmp_path / "data", bump_revision=amount, skip_hash_check=True)
+    assert restored.revision == revision + added
+    with closing(LmdbStore(keyspace_file(tmp_path / "data"))) as store:
+        assert is_marked_for_bump(store)
 
 
 def test_a_bump_beyond_the_maximum_revision_is_refused(tmp_path):
