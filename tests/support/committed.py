@@ -9,7 +9,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.member.position import load_position
+from miniraft.etcd_files.bolt.reader import Database
+from miniraft.member.position import APPLIED_INDEX_KEY, load_position
 from miniraft.storage.store import Bucket
 from tests.support.waiting import until
 
@@ -26,6 +27,17 @@ def committed_index(data_directory):
         return load_position(store).index
 
 
+def index_committed_by_etcd(data_directory):
+    """Like `committed_index`, for a member of the real etcd."""
+    database = Database(_unchanged_content(data_directory))
+    meta = {
+        bytes(key): value
+        for keys, values in database.runs(b"meta")
+        for key, value in zip(keys, values, strict=True)
+    }
+    return int.from_bytes(meta.get(APPLIED_INDEX_KEY, b""))
+
+
 def wait_until_committed(data_directory, text, bucket=Bucket.KEY):
     """Waits until the member has committed a value that contains these bytes."""
     until(
@@ -37,14 +49,18 @@ def wait_until_committed(data_directory, text, bucket=Bucket.KEY):
 @contextmanager
 def _last_commit(data_directory):
     """Opens a copy of the file, because the member does not know of other readers and reuses their pages."""
+    with tempfile.TemporaryDirectory() as directory:
+        copy = Path(directory, "db")
+        copy.write_bytes(_unchanged_content(data_directory))
+        with closing(LmdbStore(copy, unsafe_no_fsync=True)) as store:
+            yield store
+
+
+def _unchanged_content(data_directory):
     file = data_directory / "member" / "snap" / "db"
 
-    def unchanged_content():
+    def content_if_unchanged():
         content = file.read_bytes()
         return content if content == file.read_bytes() else None
 
-    with tempfile.TemporaryDirectory() as directory:
-        copy = Path(directory, "db")
-        copy.write_bytes(until(unchanged_content, f"a moment in which nothing is written to {file}"))
-        with closing(LmdbStore(copy, unsafe_no_fsync=True)) as store:
-            yield store
+    return until(content_if_unchanged, f"a moment in which nothing is written to {file}")

@@ -130,7 +130,7 @@ class _Forbidding(Action):
             operator.start(member)
         else:
             operator.write(20)
-            operator.let_keyspaces_commit()
+            operator.let_keyspace_commit(member)
             operator.cluster.stop([member])
             write_to_the_log(operator, operator.any_voter(), self.missed_megabytes)
             yield

@@ -1,6 +1,7 @@
 """What actions are made of: the cluster's shape while they are planned, an operator while they run."""
 
 import contextlib
+import functools
 import re
 import signal
 import time
@@ -13,10 +14,10 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from tests.lifecycle.cluster import Violation
+from tests.support.committed import committed_index, index_committed_by_etcd
 from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
-_COMMIT_SECONDS = 0.2  # members commit their keyspace every 0.1 s
 _REFUSAL = re.compile(r'refused (the connection|a peer)|no member of the cluster answers|"level":"fatal"')
 
 
@@ -85,8 +86,13 @@ class Operator:
     def write(self, count):
         self.cluster.until(self.traffic.hurry(count), f"{count} writes to be acknowledged")
 
-    def let_keyspaces_commit(self):
-        time.sleep(_COMMIT_SECONDS)
+    def let_keyspace_commit(self, member, unless=lambda: False):
+        """Waits until the member has committed all that it has applied so far, or until `unless()` holds."""
+        read_index = index_committed_by_etcd if self.cluster.programs.is_etcd else committed_index
+        applied_index = functools.cache(lambda: member.status().raftAppliedIndex)  # keeps the first answer
+        self.cluster.until(
+            lambda: unless() or applied_index() <= read_index(member.data), f"a commit of {member.name}"
+        )
 
     def request(self, step, member, attempt):
         """Repeats `attempt`, which concerns `member`, until it returns a true value; returns that.

@@ -1,6 +1,7 @@
 """Kills, restarts and full disks."""
 
 import contextlib
+import re
 import signal
 import time
 from dataclasses import dataclass
@@ -126,9 +127,10 @@ class FillDisk(Action):
     def run(self, operator):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
         member.excuse = NO_SPACE
+        log_start = len(member.log_file.read_text(errors="replace"))
         member.disk.fill(self.free_bytes)
         member.disk.apply_to(member.process.pid)
-        self._write_much(operator, member)
+        self._write_much(operator, member, log_start)
         with contextlib.suppress(grpc.RpcError):
             if self.meanwhile == "defragment":
                 member.call(rpcs.DEFRAGMENT, pb.DefragmentRequest())
@@ -137,7 +139,7 @@ class FillDisk(Action):
             else:
                 cluster.stop([member])
                 member.start()
-        self._write_much(operator, member)
+        self._write_much(operator, member, log_start)
         if self.stop_signal or cluster.programs.is_etcd:  # etcd may be about to exit
             cluster.stop([member], self.stop_signal or signal.SIGTERM)
         member.disk.free()
@@ -152,7 +154,7 @@ class FillDisk(Action):
             BackUp(self.name, self.backup).run(operator)
 
     @staticmethod
-    def _write_much(operator, member):
+    def _write_much(operator, member, log_start):
         """Writes for a limited time, because the cluster may not accept anything."""
         operator.traffic.min_value_bytes = 20_000
         are_written, end = operator.traffic.hurry(20), time.monotonic() + _MAX_FULL_SECONDS
@@ -160,7 +162,13 @@ class FillDisk(Action):
             lambda: not member.process or are_written() or time.monotonic() > end, "writes"
         )
         operator.traffic.min_value_bytes = 0
-        operator.let_keyspaces_commit()
+
+        def has_run_out_of_space():
+            return not member.process or re.search(
+                NO_SPACE, member.log_file.read_text(errors="replace")[log_start:]
+            )
+
+        operator.let_keyspace_commit(member, unless=has_run_out_of_space)
 
 
 def _stop_under_writes(operator, members, number):
