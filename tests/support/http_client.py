@@ -3,6 +3,7 @@
 import base64
 import http.client
 import json as json_module
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from tests.support.patience import PATIENCE_SECONDS
@@ -27,15 +28,23 @@ class Answer:
 
 def fetch(address, method, path, body=None, headers=None):
     """Sends one request over a new connection."""
-    host, port = address.rsplit(":", 1)
-    connection = http.client.HTTPConnection(host, int(port), timeout=PATIENCE_SECONDS)
-    try:
-        connection.request(method, path, body, headers or {})
-        response = connection.getresponse()
+    with _response(address, method, path, body, headers) as response:
         answer_headers = {name.lower(): value for name, value in response.getheaders()}
         return Answer(response.status, answer_headers, response.read())
-    finally:
-        connection.close()
+
+
+def first_line(address, path, value):
+    """POSTs a JSON value, and returns the first line of a response that may never end, decoded."""
+    with _response(address, "POST", path, json_module.dumps(value).encode(), None) as response:
+        return json_module.loads(response.readline())
+
+
+@contextmanager
+def _response(address, method, path, body, headers):
+    host, port = address.rsplit(":", 1)
+    with closing(http.client.HTTPConnection(host, int(port), timeout=PATIENCE_SECONDS)) as connection:
+        connection.request(method, path, body, headers or {})
+        yield connection.getresponse()
 
 
 def post(address, path, value=None, headers=None):

@@ -10,7 +10,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.member.config import Limits
 from tests.support.client_api import served
 from tests.support.http2_client import request
-from tests.support.http_client import encoded
+from tests.support.http_client import encoded, first_line
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 
 pytestmark = pytest.mark.real_time
@@ -104,7 +104,7 @@ def test_the_response_of_a_campaign_can_be_sent_back_to_resign(api):
     ],
 )
 def test_a_read_with_a_misspelt_field_is_refused(api, path, body, wrong, right):
-    answer = api.post(f"/v3/{path}", body).json
+    answer = first_line(api.address, f"/v3/{path}", body)  # a watch that is not refused never ends
     error = answer["error"] if path == "watch" else answer
     assert f'has no field "{wrong}": write "{right}"' in error["message"]
 
