@@ -8,9 +8,9 @@
 # make check         check formatting and types, test the packages without I/O
 # make test          the same, the other quick tests, and a few real clusters
 # make test-changed  the tests that your changes affect; ARGS=--list names them
-# make test-all      also those in real time, or with etcd, Docker or a browser
+# make test-core     what CI runs: `make test`, and each part's main tests
 #                    ARGS=--help lists its stages; ARGS=--resume continues
-# make test-long     tests too long for test-all, and fresh seeds for MINUTES=30
+# make test-all      every test, and fresh seeds for MINUTES=30; the same ARGS
 # make test-drills   every drill with each of its causes
 # make test-lowest   the quick start with the lowest versions of dependencies
 # make test-chart    the Helm chart: see docs/internals/how-it-is-tested.md
@@ -22,7 +22,7 @@ CONSTRAINTS ?= constraints.txt
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: help install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image etcd lock clean
+.PHONY: help install cluster check test test-changed test-core test-all test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image etcd lock clean
 
 help:
 	@sed -n '/^#/!q; s/^# //p' Makefile
@@ -36,7 +36,7 @@ unexport PYTHONSAFEPATH
 # Nothing is written outside the checkout and the temporary directory.
 export PIP_NO_CACHE_DIR = 1
 # The markers of the tests that are slow, or need more than Python
-LONG := slow or programs or variation
+LONG := slow or programs or nightly
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
@@ -83,7 +83,7 @@ install: $(VENV)/installed
 cluster: $(VENV)/installed
 	$(BIN)/miniraft cluster $(if $(NODES),--nodes $(NODES)) $(ARGS)
 
-PYTEST = $(BIN)/pytest --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/pytest --numprocesses $(WORKERS) --dist loadfile --no-loadscope-reorder --limit-hangs
 
 # Runs the slow type check in parallel with the quick tests. Its output is shown only if it has failed, so
 # that otherwise the output ends with pytest's result.
@@ -102,15 +102,13 @@ test: $(VENV)/installed-test
 test-changed: $(VENV)/installed-dev
 	$(BIN)/python -m tests.gate.changed $(ARGS)
 
-test-all: $(VENV)/installed-dev
+test-core: $(VENV)/installed-dev
 	$(BIN)/python -m tests.gate $(ARGS)
 
-MINUTES = 30
-test-long: $(VENV)/installed-dev
-	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-container more-slow more-browser more-kubernetes incidents first-release); variations=$$?; \
-	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS) && exit $$variations
+test-all: $(VENV)/installed-dev
+	$(BIN)/python -m tests.gate --all $(ARGS)
 
-# Every drill with each of its causes, typed into zsh. test-all has a part of it.
+# Every drill with each of its causes, typed into zsh
 test-drills: $(VENV)/installed-dev
 	MINIRAFT_DRILL_MATRIX=1 $(BIN)/pytest tests/learn/drills/test_drills.py tests/learn/drills/course_lines.py tests/kubernetes/test_*_drill*.py
 

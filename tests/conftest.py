@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from miniraft.server.network.descriptors import raise_descriptor_limit
-from tests.gate import durations, failures, real_time
+from tests.gate import core, durations, failures, hangs, real_time
 from tests.support import requirements
 from tests.support.environment import clean_environment
 
@@ -67,9 +67,6 @@ providers.AVAILABLE_PROVIDERS["independent"] = providers.AVAILABLE_PROVIDERS["hy
 # which other tests are collected. No setting turns that off.
 providers._get_local_constants = lambda: providers._local_constants
 
-_LISTED = (Path(__file__).parent / "gate" / "variations.txt").read_text().splitlines()
-_VARIATIONS = tuple(line for line in _LISTED if line.startswith("tests/"))
-
 
 def _has_no_selection(config):
     """Whether pytest was given neither a path nor -m. An empty -m selects all tests."""
@@ -77,9 +74,13 @@ def _has_no_selection(config):
     return config.args_source != pytest.Config.ArgsSource.ARGS and not has_marker
 
 
+def pytest_addoption(parser):
+    parser.addoption("--limit-hangs", action="store_true", help="give no test more than three minutes")
+
+
 def pytest_report_header(config):
     if _has_no_selection(config):
-        return "Running only the quick tests. For others, give a path or -m, or run `make test-all`."
+        return "Running only the quick tests. For others, give a path or -m, or run `make test-core`."
     return []
 
 
@@ -91,6 +92,8 @@ def pytest_configure(config):
     config.pluginmanager.register(durations.Plugin(config))
     config.pluginmanager.register(failures.Plugin(config))
     config.pluginmanager.register(real_time)
+    if config.getoption("limit_hangs", default=False):
+        config.pluginmanager.register(hangs.Plugin(config))
     if config.getoption("hypothesis_seed") is not None:  # which `derandomize` would override
         settings.register_profile("seeded", settings.get_profile("miniraft"), derandomize=False)
         settings.load_profile("seeded")
@@ -146,13 +149,13 @@ def ipv6(other_programs):
 
 
 def pytest_itemcollected(item):
-    """Adds the marker `variation`, and `programs` where a fixture or a parameter implies it."""
-    if item.nodeid.startswith(_VARIATIONS):
-        item.add_marker(pytest.mark.variation)
+    """Adds `programs` where a fixture or a parameter implies it, and `nightly` outside the core."""
     parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
     names = {value for value in parameters if isinstance(value, str)}
     if "other_programs" in item.fixturenames or not names.isdisjoint(requirements.REAL_PROGRAMS):
         item.add_marker(pytest.mark.programs)
+    if not core.is_in_core(item.nodeid, {marker.name for marker in item.iter_markers()}):
+        item.add_marker(pytest.mark.nightly)
 
 
 def pytest_runtest_protocol(item):

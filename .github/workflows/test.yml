@@ -1,4 +1,4 @@
-# For each change. The rest of the gate runs in nightly.yml.
+# For each change, on several systems. All other tests run in nightly.yml.
 name: Test
 
 on:

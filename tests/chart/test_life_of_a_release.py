@@ -27,14 +27,26 @@ for port in 2379, 2380:
 GET_PAGE = "import urllib.request as r; print(r.urlopen(open('/tmp/link').read().strip()).read().decode())"
 
 
-@pytest.mark.timeout(3600)
-def test_the_life_of_a_release(namespace):
+@pytest.fixture(scope="module")
+def release(namespace):
+    """Both tests use one release, because the volumes are not enough for two."""
     namespace.kubectl("label", "namespace", namespace.name, "pod-security.kubernetes.io/enforce=restricted")
     namespace.kubectl("create", "secret", "generic", "root", f"--from-literal=password={PASSWORD}\n")
     # A Service of this name would give the pods variables that look like flags.
     release = Release(namespace, "etcd", auth={"rootPasswordSecret": "root"})
+    install(release)
+    return release
+
+
+def test_an_install_takes_writes_and_goes_on_after_a_pod_is_deleted(release):
+    ids = release.ids
+    release.namespace.kubectl("delete", "pod", "etcd-0", "--grace-period=1")
+    assert release.settle(3) == ids
+
+
+@pytest.mark.timeout(3600)
+def test_the_life_of_a_release(release):
     for step in (
-        install,
         scale,
         kill_all_pods,
         upgrade_the_values,

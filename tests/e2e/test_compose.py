@@ -1,7 +1,7 @@
 """The cluster of docker-compose.yml: the commands of docker.md, its page, and members that fail.
 
-All in one file, so that the image is built only once. Containers are slow to start, so all tests except that
-of docs/operating/docker.md share five members.
+All in one file, so that the image is built only once. Containers are slow to start, so all tests except those
+of the documentation share five members.
 """
 
 import contextlib
@@ -127,42 +127,67 @@ def _status_of(url):
         return connection.getresponse().status
 
 
-def _follow_the_readme(clone, environment):
-    readme = (clone / "README.md").read_text()
-    by_title = {block.title: block for block in blocks(readme)}
-    command = by_title["in a second terminal"].text.strip()
-    start, *steps = _quick_start(readme)
-    require_program(chosen_shell("zsh"))
-    typist = Typist(clone, environment, "zsh")
+class _ReadmeReader:
+    """Types the README's commands in their order. Each method goes on from where the last one has stopped."""
 
-    try:
-        typist.run_block(start)
-        # The optional second terminal, with so many rows that a split vote pushes no line off the screen
-        view = OccupiedTerminal(typist.shell.name, command, environment, clone, b"q", rows=100)
-        typist.occupied.append(view)
+    def __init__(self, clone, environment):
+        self.clone, self.environment = clone, environment
+        readme = (clone / "README.md").read_text()
+        self._by_title = {block.title: block for block in blocks(readme)}
+        self._start, *self._steps = _quick_start(readme)
+        require_program(chosen_shell("zsh"))
+        self._typist = Typist(clone, environment, "zsh")
+        self._view = self._link = None
+
+    def follow_with_three_members(self):
+        if self._view is None:
+            self._typist.run_block(self._start)
+            self._open_the_view()
+        while "docker-compose.five.yml" not in self._steps[0].text:
+            self._take_step()
+
+    def follow_to_the_end(self):
+        if self._typist is None:
+            return
+        self.follow_with_three_members()
+        while self._steps:
+            self._take_step()
+        self._view.wait_until(["alive 3/3"])
+        assert _status_of(self._link) == 200, "each change of the size has recreated the container"
+        self.leave()
+        stop = self._by_title["to stop"].text.split()
+        subprocess.run(stop, cwd=self.clone, env=self.environment, check=True, timeout=500)
+
+    def leave(self):
+        typist, self._typist = self._typist, None
+        if typist is not None:
+            typist.leave()
+
+    def _open_the_view(self):
+        """The optional second terminal, with so many rows that a split vote pushes no line off the screen."""
+        command, shell = self._by_title["in a second terminal"].text.strip(), self._typist.shell.name
+        view = self._view = OccupiedTerminal(shell, command, self.environment, self.clone, b"q", rows=100)
+        self._typist.occupied.append(view)
         view.wait_until(["alive 3/3"])
-        link = re.search(r"web UI: (http://[\d.:]+/\?secret=[0-9a-f]{32})", view.shown)[1]
-        assert _status_of(link) == 200
-        assert _status_of(link.partition("?")[0]) == 403
+        self._link = re.search(r"web UI: (http://[\d.:]+/\?secret=[0-9a-f]{32})", view.shown)[1]
+        assert _status_of(self._link) == 200
+        assert _status_of(self._link.partition("?")[0]) == 403
         _wait_for_events(view, "is the only voter so far", [])
-        for step in steps:
-            earlier = _events_in(view)
-            typist.run_block(step)
-            if "/web-ui/link" in step.text:
-                assert typist.printed.strip() == link
-            if 'kill "$LEADER"' in step.text:
-                _wait_for_events(view, by_title["the second terminal"].text, earlier)
-            if ' pause "$LEADER"' in step.text:
-                _wait_for_events(view, "no message from a leader for \nelected leader", earlier)
-            if "docker-compose.five.yml" in step.text:
-                for name in ("n4", "n5"):
-                    _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
-                view.wait_until(["alive 3/5"])
-        view.wait_until(["alive 3/3"])
-        assert _status_of(link) == 200, "each change of the size has recreated the container"
-    finally:
-        typist.leave()
-    subprocess.run(by_title["to stop"].text.split(), cwd=clone, env=environment, check=True, timeout=500)
+
+    def _take_step(self):
+        step, view = self._steps.pop(0), self._view
+        earlier = _events_in(view)
+        self._typist.run_block(step)
+        if "/web-ui/link" in step.text:
+            assert self._typist.printed.strip() == self._link
+        if 'kill "$LEADER"' in step.text:
+            _wait_for_events(view, self._by_title["the second terminal"].text, earlier)
+        if ' pause "$LEADER"' in step.text:
+            _wait_for_events(view, "no message from a leader for \nelected leader", earlier)
+        if "docker-compose.five.yml" in step.text:
+            for name in ("n4", "n5"):
+                _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
+            view.wait_until(["alive 3/5"])
 
 
 # Solves `restore` with vi. The tab after the path is one that Kubernetes accepts.
@@ -214,16 +239,16 @@ def _docker_page_with_exercises():
     return page
 
 
-@pytest.mark.timeout(1800)
-def test_the_commands_of_the_docker_documentation(tmp_path):
-    """Runs them in a clone with a user's environment variables and free ports."""
+@pytest.fixture(scope="class")
+def reader(tmp_path_factory):
+    """Works in a clone, with a user's environment variables and free ports."""
     require_docker()
     port = free_ports(6)[0]
     environment = for_downloads(ENVIRONMENT)
     environment["no_proxy"] = f"127.0.0.1,{environment.get('no_proxy', '')}"  # for curl
     environment |= {f"PORT_N{number}": str(port + number - 1) for number in range(1, 6)}
     environment["PORT_VIEW"] = str(port + 5)
-    clone = tmp_path / "my projects" / "miniraft-documentation"
+    clone = tmp_path_factory.mktemp("home") / "my projects" / "miniraft-documentation"
     make_clone(clone)
     prepare_environment(clone)
     # As with umask 077. Other modes for pyproject.toml would make Docker install the dependencies again.
@@ -235,14 +260,30 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
 
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
+    reader = _ReadmeReader(clone, environment)
     try:
-        _follow_the_readme(clone, environment)
-        _solve_a_drill(clone, environment)
+        yield reader
+    finally:
+        try:
+            reader.leave()
+        finally:
+            compose("down", "--volumes", "--timeout", "2")
+
+
+@pytest.mark.timeout(1800)
+class TestTheDocumentation:
+    def test_the_readme_with_three_members(self, reader):
+        reader.follow_with_three_members()
+
+    def test_the_readme_with_five_members(self, reader):
+        reader.follow_to_the_end()
+
+    def test_a_drill_and_the_docker_page(self, reader, tmp_path):
+        reader.follow_to_the_end()
+        _solve_a_drill(reader.clone, reader.environment)
         page = tmp_path / "docker.md"
         page.write_text(_docker_page_with_exercises())
-        type_in(clone, environment, page)
-    finally:
-        compose("down", "--volumes", "--timeout", "2")
+        type_in(reader.clone, reader.environment, page)
 
 
 @pytest.mark.timeout(1800)

@@ -147,7 +147,6 @@ class Row(NamedTuple):
     cause: str  # a shell script
     sign: str  # a pattern in the report
     follow: object = bring_back
-    is_usual: bool = False  # the ids of the others begin with "more", so `make test-long` runs them
 
 
 HAS_LEADER, NO_LEADER = r"leader n\d.*", "The cluster has no leader"
@@ -166,7 +165,7 @@ ROWS = [
     Row(3, "dc rm -sf certs n2", f"{HAS_LEADER}n2 does not"),
     Row(3, "dc rm -f certs; dc stop n3", f"{HAS_LEADER}n3 does not", declare_lost),
     Row(3, "wipe n1", f"{HAS_LEADER}n1 does not"),
-    Row(3, "dc rm -f certs; wipe n3", f"{HAS_LEADER}n3 does not", declare_lost, is_usual=True),
+    Row(3, "dc rm -f certs; wipe n3", f"{HAS_LEADER}n3 does not", declare_lost),
     Row(3, "dc kill n2 n3", NO_LEADER, declare_lost),
     Row(3, "wipe n1 n3", NO_LEADER, start_and_then_follow_the_link),
     Row(3, "wipe n1 n3; dc stop n2; dc up -d --no-deps n1 n2 n3", "quorum-loss", follow_the_link),
@@ -224,7 +223,7 @@ def cluster_of(tmp_path_factory):
 
 
 def title(row):
-    return f"{'' if row.is_usual else 'more '}of {row.size}: {row.cause}: {row.follow.__name__}"
+    return f"of {row.size}: {row.cause}: {row.follow.__name__}"
 
 
 @pytest.mark.parametrize("row", ROWS, ids=title)

@@ -502,32 +502,15 @@ SELF_HEALING_ONLY = (
     joins_a_leader_that_does_not_list_it,
     one_first_ran_alone_and_the_others_heal,
 )
-# The full suite runs these. The ids of the others begin with "more", so `make test-long` runs them.
-USUAL_BY_HAND = (
-    wiped,
-    wiped_first_member,
-    damaged_log,
-    removed_while_down,
-    returns_after_a_forced_cluster,
-    diverged_and_joins,
-    second_voter_is_mistyped,
-    two_have_swapped_their_urls,
-    each_first_ran_alone_and_one_keeps_its_data,
-    one_first_ran_alone,
-)
-USUAL_SELF_HEALING = (returns_after_a_forced_cluster,)
 
 
-def rows(title, flags, states, usual):
-    return [
-        pytest.param(state, flags, id=f"{'' if state in usual else 'more '}{title}: {state.__name__}")
-        for state in states
-    ]
+def rows(title, flags, states):
+    return [pytest.param(state, flags, id=f"{title}: {state.__name__}") for state in states]
 
 
 ROWS = [
-    *rows("by hand", (), BOTH + BY_HAND_ONLY, USUAL_BY_HAND),
-    *rows("self-heal", ("--self-heal",), BOTH + SELF_HEALING_ONLY, USUAL_SELF_HEALING),
+    *rows("by hand", (), BOTH + BY_HAND_ONLY),
+    *rows("self-heal", ("--self-heal",), BOTH + SELF_HEALING_ONLY),
 ]
 
 

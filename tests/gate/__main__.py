@@ -1,4 +1,4 @@
-"""The full test suite, which a change must pass, in stages. `make test-all ARGS='...'` runs it.
+"""Runs the test suite in stages. `make test-core ARGS='...'` and `make test-all ARGS='...'` run it.
 
 First it says which programs are missing. Their tests are skipped; with MINIRAFT_REQUIRE_ALL=1 it stops there.
 """
@@ -11,26 +11,27 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.gate.running import check_needs, run_stages, say, table
-from tests.gate.stages import Stage, all_stages
+from tests.gate.stages import Stage, core_stages, nightly_stages, seeds_stage
 
 
-def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
+def main(words: Sequence[str], core: Sequence[Stage], others: Sequence[Stage] = ()) -> int:
+    stages = [*core, *others]
     names = [stage.name for stage in stages]
     parser = argparse.ArgumentParser(
         "python -m tests.gate",
         description=__doc__,
-        epilog="stages:\n" + "\n".join(f"  {stage.name:<16}{stage.summary}" for stage in stages),
+        epilog=f"stages of the core:\n{_listing(core)}\n\nfurther stages of --all:\n{_listing(others)}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("names", nargs="*", metavar="STAGE", help="default: all that need not be named")
+    parser.add_argument("names", nargs="*", metavar="STAGE", help="run only these")
+    parser.add_argument("--all", action="store_true", help="run every stage, and go on after a failure")
     parser.add_argument("--resume", action="store_true", help="leave out those that passed with these files")
     parser.add_argument("--check", action="store_true", help="only say what is missing")
-    options = parser.parse_args(words)
+    options = parser.parse_intermixed_args(words)
     if unknown := [name for name in options.names if name not in names]:
         parser.error(f"there is no stage {unknown[0]}; choose from: {', '.join(names)}")
-    chosen = [
-        stage for stage in stages if (stage.name in options.names if options.names else stage.is_default)
-    ]
+    named = [stage for stage in stages if stage.name in options.names]
+    chosen = named or (stages if options.all else core)
 
     lacking = check_needs(chosen)
     if any(lacking.values()) and (options.check or os.environ.get("MINIRAFT_REQUIRE_ALL") == "1"):
@@ -40,7 +41,7 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
         say("Nothing is missing.")
         return 0
     began = time.monotonic()
-    results = run_stages(chosen, lacking, resume=options.resume)
+    results = run_stages(chosen, lacking, resume=options.resume, stops_at_failure=not options.all)
     say(f"\n{table(results, time.monotonic() - began)}")
     if all(result.has_passed for result in results):
         return 0
@@ -51,6 +52,10 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
     return 1
 
 
+def _listing(stages: Sequence[Stage]) -> str:
+    return "\n".join(f"  {stage.name:<16}{stage.summary}" for stage in stages)
+
+
 if __name__ == "__main__":
     os.chdir(Path(__file__).parents[2])
-    sys.exit(main(sys.argv[1:], all_stages()))
+    sys.exit(main(sys.argv[1:], core_stages(), [*nightly_stages(), seeds_stage()]))

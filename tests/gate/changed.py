@@ -1,8 +1,8 @@
 """Runs the tests that a change can affect. `make test-changed ARGS='...'` runs it.
 
-Of the files near the change, all tests run: those that import a changed module, and those of its part.
-Of the files that use it through other modules, the quick tests run; only the full suite runs their slow ones.
-A change to a file such as pyproject.toml runs the full test suite.
+Of the files near the change, all tests run, the nightly ones too: those that import a changed module, and
+those of its part. Of the files that use it through other modules, only the quick tests run. A change to a
+file such as pyproject.toml runs all of `make test-all` but its fresh seeds.
 """
 
 import argparse
@@ -29,8 +29,8 @@ def changed_since(commit: str) -> set[str]:
 def stages_for(changed: set[str]) -> list[stages.Stage]:
     """Also says how it chose."""
     if general := sorted(filter(affects_everything, changed)):
-        say(f"{general[0]} can affect any test, so the full test suite runs.")
-        return stages.all_stages()
+        say(f"{general[0]} can affect any test, so all of them run.")
+        return [*stages.core_stages(), *stages.nightly_stages()]
     texts = {
         path: Path(path).read_text(errors="replace") for path in checkout.files() if path.endswith(".py")
     }

@@ -19,19 +19,27 @@ _TESTED_IN = {
     "miniraft/local/": ("learn/cluster/",),
     "miniraft/learn/lab/": ("learn/drills/", "kubernetes/"),
     "miniraft/server/": ("e2e/",),
-    "miniraft/member/": ("sim/",),
+    "miniraft/member/": ("sim/", "lifecycle/"),
+    "miniraft/member/healing/": ("e2e/", "chart/"),
+    "miniraft/datadir/": ("lifecycle/", "promises/"),
+    "miniraft/compose/": ("e2e/test_compose",),
+    "miniraft/client/": ("contention/", "operations/", "late_writes/"),
+    "miniraft/common/procedures.py": ("e2e/",),
+    "miniraft/tools/doctor/": ("e2e/test_compose_advice.py",),
+    "etcdctl_py/": ("late_writes/",),
     "miniraft/raft/": ("sim/", "search/"),
-    "miniraft/api/": ("conformance/",),
+    "miniraft/api/": ("conformance/", "foreign/"),
     "miniraft/storage/": ("conformance/",),
     "miniraft/etcd_files/": ("tools/migrate/", "tools/open/", "tools/rescue/"),
     "miniraft/cli/": ("etcdctl_py/", "tools/test_"),
     "miniraft/tools/": ("tools/test_",),
     "docs/": ("documentation/",),
-    "README.md": ("documentation/",),
+    "docs/operating/docker.md": ("e2e/test_compose.py",),
+    "README.md": ("documentation/", "e2e/test_compose.py"),
     "CONTRIBUTING.md": ("documentation/test_site.py",),
     ".github/": ("release/",),
 }
-_PARTS = ("miniraft/", "etcdctl_py/", "certs/", "benchmarks/", "chart/", "tests/", *_TESTED_IN)
+_PARTS = ("miniraft/", "certs/", "benchmarks/", "chart/", "tests/", *_TESTED_IN)
 # These read the source, the docs or the list of files, instead of importing them.
 _READERS = ("tests/test_", "tests/promises/", "tests/documentation/", "tests/regressions/")
 _PROGRAMS = {

@@ -5,11 +5,13 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
 _ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_CLEAN_UP_SECONDS = 5
 
 
 class Commands:
@@ -18,6 +20,7 @@ class Commands:
     def __init__(self) -> None:
         self._running: set[int] = set()
         self._received: int | None = None
+        self._is_aborted = False
 
     def __enter__(self) -> Self:
         heeded = [number for number in _ENDING if signal.getsignal(number) is not signal.SIG_IGN]
@@ -39,7 +42,7 @@ class Commands:
         log: Path | None = None,
         timeout_seconds: float | None = None,
     ) -> int | None:
-        """Returns the exit code, or None after a signal to this process. Threads may call it."""
+        """Returns the exit code, or None after a signal to this process."""
         with log.open("w") if log else contextlib.nullcontext() as output:
             try:
                 process = subprocess.Popen(
@@ -62,8 +65,17 @@ class Commands:
                 _send(process.pid, signal.SIGKILL)
                 process.wait()
                 print(f"killed after {timeout_seconds:.0f} s", file=output or sys.stdout, flush=True)
+            if self._is_aborted:  # make, for example, may have ended before its children
+                _send(process.pid, signal.SIGKILL)
             self._running.remove(process.pid)
         return None if self.is_interrupted else process.returncode
+
+    def abort(self) -> None:
+        """Ends the commands as a signal would, and kills those that hang. Another thread may call it."""
+        self._is_aborted = True
+        self._pass_on(signal.SIGTERM, None)
+        time.sleep(_CLEAN_UP_SECONDS)
+        self._pass_on(signal.SIGKILL, None)
 
     def _pass_on(self, number: int, _frame: object) -> None:
         self._received = number

@@ -7,7 +7,7 @@ to durations.txt, which a fresh clone has too. A test that is not in that file c
 import json
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import pytest
@@ -15,12 +15,18 @@ import pytest
 ROOT = Path(__file__).parents[2]
 RECORD = Path(__file__).with_suffix(".txt")
 _CACHE_KEY = "miniraft/durations"
-_LISTED_FROM_SECONDS, _UNLISTED_SECONDS = 2, 0.1
+_LISTED_FROM_SECONDS, _UNLISTED_SECONDS = 1, 0.1
+_NOTICED_FROM_SECONDS = 10
 
 
 def recorded(record: Path = RECORD) -> dict[str, float]:
     rows = (line.split(maxsplit=1) for line in record.read_text().splitlines())
     return {test: float(seconds) for seconds, test in rows}
+
+
+def total_seconds(tests: Iterable[str]) -> float:
+    known = recorded()
+    return sum(known.get(test, _UNLISTED_SECONDS) for test in tests)
 
 
 def order(seconds: Mapping[Path, float], workers: int) -> list[Path]:
@@ -57,6 +63,15 @@ class Plugin:
         else:  # a test that is skipped or fails says nothing about its cost
             self._measured.pop(report.nodeid, None)
 
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        """The budget of the core can count a new slow test only once its time is recorded."""
+        known = recorded()
+        for test, seconds in self._measured.items():
+            if seconds >= _NOTICED_FROM_SECONDS and test not in known:
+                terminalreporter.line(
+                    f"{test} took {seconds:.0f} s. To record that: .venv/bin/python -m tests.gate.durations"
+                )
+
     def pytest_sessionfinish(self) -> None:
         cache = getattr(self._config, "cache", None)
         if cache and self._worker is None and self._measured:
@@ -78,6 +93,6 @@ def _exists(test: str) -> bool:
 if __name__ == "__main__":
     noted = ROOT / ".pytest_cache" / "v" / _CACHE_KEY
     if not noted.exists():
-        sys.exit("No durations have been noted in this checkout. Run `make test-all` first.")
+        sys.exit("No durations have been noted in this checkout. Run some tests first.")
     update(json.loads(noted.read_text()))
     print(f"{RECORD.relative_to(ROOT)} has {len(recorded())} tests. For the dearest, sort it with `sort -n`.")

@@ -1,8 +1,7 @@
 """Runs `make test` where a new user might, on the base of the image. It is the stage `container`.
 
-That system has another Python and another OpenSSL than most hosts. So certificates are compared with the
-real etcd there, and the tests of the stage `medium` run again if they are under one of the paths that this
-program gets as its arguments.
+That system has another Python and another OpenSSL than most hosts. So the tests of the stage `medium` run
+there too, and certificates are compared with the real etcd.
 """
 
 import os
@@ -21,7 +20,7 @@ _AS_ROOT = """
 apt-get update -qq
 apt-get install -y -qq --no-install-recommends make >/dev/null
 useradd --create-home user
-exec runuser --user user -- sh -ec "$0" sh "$@"
+exec runuser --user user -- sh -ec "$0"
 """
 _AS_USER = f"""
 mkdir -p "$HOME/My Projects/miniraft"
@@ -33,7 +32,7 @@ nowhere=http://127.0.0.1:9
 export http_proxy=$nowhere https_proxy=$nowhere HTTP_PROXY=$nowhere HTTPS_PROXY=$nowhere
 unset no_proxy NO_PROXY
 make test
-.venv/bin/pytest {shlex.join(MEDIUM_TESTS)} "$@"
+.venv/bin/pytest {shlex.join(MEDIUM_TESTS)}
 MINIRAFT_REAL_ETCD=/etcd .venv/bin/pytest tests/certs/test_same_as_etcd.py
 """
 _PASSED_ON = (
@@ -47,7 +46,7 @@ _PASSED_ON = (
 )
 
 
-def main(paths: list[str]) -> int:
+def main() -> int:
     if needs.unmet([needs.docker, needs.git_checkout]):
         return 0  # the suite has said what is missing
     base = re.search(r"^FROM (\S+)", Path("Dockerfile").read_text(), re.MULTILINE)[1]
@@ -61,9 +60,9 @@ def main(paths: list[str]) -> int:
             for path in checkout.files():
                 archive.add(path)
         file.seek(0)
-        command = ["docker", "run", *options, base, "sh", "-ec", _AS_ROOT, _AS_USER, *paths]
+        command = ["docker", "run", *options, base, "sh", "-ec", _AS_ROOT, _AS_USER]
         return subprocess.run(command, stdin=file).returncode
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

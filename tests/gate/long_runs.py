@@ -1,4 +1,4 @@
-"""The long runs: fresh seeds for each tester, for a number of minutes. `make test-long MINUTES=30` runs it.
+"""The long runs: fresh seeds for each tester, for a number of minutes. It is the stage `seeds`.
 
 The testers share the time equally, one run at a time. Each runs at least once, and no run is cut short, so it
 may take some minutes more. A failure prints the end of its output and the line that repeats it.

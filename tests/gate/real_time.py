@@ -23,7 +23,7 @@ from miniraft.local.fork_server import ForkServer
 
 _LISTED = Path(__file__).with_name("smoke.txt").read_text().splitlines()
 SMOKE_TESTS = tuple(line for line in _LISTED if line.startswith("tests/"))
-_PERMITTING_MARKERS = {"real_time", "slow", "programs", "variation"}
+_PERMITTING_MARKERS = {"real_time", "slow", "programs", "nightly"}
 _SEEN = pytest.StashKey[set]()
 _SIGNS = (
     (subprocess.Popen, "__init__", "starts a process"),

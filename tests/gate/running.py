@@ -5,12 +5,11 @@ import os
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
+from contextlib import nullcontext
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.gate import checkout, needs
+from tests.gate import checkout, engine, needs
 from tests.gate.commands import Commands
 from tests.gate.stages import Stage
 
@@ -40,67 +39,45 @@ def check_needs(stages: Sequence[Stage]) -> dict[str, list[str]]:
     return lacking
 
 
-def run_stages(stages: Sequence[Stage], lacking: Mapping[str, list[str]], *, resume: bool) -> list[Result]:
-    """A failure does not stop the later stages; a signal does."""
+def run_stages(
+    stages: Sequence[Stage], lacking: Mapping[str, list[str]], *, resume: bool, stops_at_failure: bool
+) -> list[Result]:
+    """A signal always ends the run, and so does a Docker engine that has stopped answering."""
     RECORDS.mkdir(parents=True, exist_ok=True)
-    results: dict[str, Result] = {}
-    in_background: dict[Stage, Future[Result]] = {}
-
-    def report(result: Result) -> None:
-        results[result.stage] = result
-        say(f"=== {result.stage}: {result.outcome}, {clock(result.seconds)}")
-
-    def wait_for_background(unless_beside: str = "") -> None:
-        for stage in [stage for stage in in_background if unless_beside not in stage.beside]:
-            say(f"\n=== {stage.name}: waiting for its end")
-            result = in_background.pop(stage).result()
-            if result.seconds is not None:
-                say(_log(stage).read_text(errors="replace").rstrip())
-            report(result)
-
-    with Commands() as commands, ThreadPoolExecutor() as threads:
+    results: list[Result] = []
+    uses_docker = any(needs.docker in stage.needs and not lacking[stage.name] for stage in stages)
+    with Commands() as commands, engine.watching(commands.abort) if uses_docker else nullcontext():
         for number, stage in enumerate(stages, 1):
-            wait_for_background(unless_beside=stage.name)
-            if commands.is_interrupted:
-                break
             say(f"\n=== {stage.name} ({number} of {len(stages)}): {stage.summary}")
-            run = partial(_run_stage, commands, stage, lacking[stage.name], resume=resume)
-            if number < len(stages) and stages[number].name in stage.beside:
-                say(f"It runs beside the next stages, and writes to {_log(stage)}.")
-                in_background[stage] = threads.submit(run, _log(stage))
-            else:
-                report(run(None))
-        wait_for_background()
-    return [results.get(stage.name, Result(stage.name, "not run")) for stage in stages]
+            result = _run_stage(commands, stage, lacking[stage.name], resume=resume)
+            say(f"=== {stage.name}: {result.outcome}, {clock(result.seconds)}")
+            results.append(result)
+            if commands.is_interrupted or (stops_at_failure and not result.has_passed):
+                break
+    return results + [Result(stage.name, "not run") for stage in stages[len(results) :]]
 
 
-def _log(stage: Stage) -> Path:
-    return RECORDS / f"{stage.name}.log"
-
-
-def _run_stage(
-    commands: Commands, stage: Stage, lacking: list[str], log: Path | None, *, resume: bool
-) -> Result:
-    record, conditions = RECORDS / f"{stage.name}.passed", _conditions(lacking)
+def _run_stage(commands: Commands, stage: Stage, lacking: list[str], *, resume: bool) -> Result:
+    record, conditions = RECORDS / f"{stage.name}.passed", _conditions(stage, lacking)
     skips = ", with tests skipped" if lacking else ""
     if resume and conditions and record.exists() and record.read_text() == conditions:
         return Result(stage.name, f"passed earlier{skips}")
     record.unlink(missing_ok=True)
     began = time.monotonic()
-    code = commands.run(stage.command, _environment(stage), log)
+    code = commands.run(stage.command, _environment(stage))
     seconds = time.monotonic() - began
     if code != 0:
         return Result(stage.name, "INTERRUPTED" if code is None else "FAILED", seconds)
-    if conditions and conditions == _conditions(lacking):  # nobody has edited a file meanwhile
+    if conditions and conditions == _conditions(stage, lacking):  # nobody has edited a file meanwhile
         record.write_text(conditions)
     return Result(stage.name, f"passed{skips}", seconds)
 
 
-def _conditions(lacking: list[str]) -> str | None:
+def _conditions(stage: Stage, lacking: list[str]) -> str | None:
     """All that must be the same for an earlier pass to count."""
     tree = checkout.fingerprint()
     settings = {name: value for name, value in os.environ.items() if name.startswith(("MINIRAFT", "PYTEST"))}
-    return tree and json.dumps([tree, sys.version, settings, lacking], sort_keys=True)
+    return tree and json.dumps([tree, stage.command, sys.version, settings, lacking], sort_keys=True)
 
 
 def _environment(stage: Stage) -> dict[str, str]:

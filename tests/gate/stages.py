@@ -1,4 +1,4 @@
-"""The stages of the full test suite, in their order. Together they have every test."""
+"""The stages of the test suite, with the cheap ones first. Together they have every test."""
 
 import os
 import shlex
@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from tests.gate import needs
 from tests.gate.needs import Need
+from tests.gate.workers import worker_count
 from tests.support.requirements import LONG, MEDIUM
 
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
@@ -17,36 +18,26 @@ _WITH_BROWSER = (
     "tests/view/test_keys.py",
     "tests/api/web/test_in_a_browser.py",
 )
-_KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
-_SIMULATED = ("tests/sim", "tests/search", "tests/testing")
-# The results of these depend on the version of OpenSSL, which differs between the image and most hosts.
-_WITH_OPENSSL = (
-    "tests/certs",
-    "tests/client/transport",
-    "tests/e2e/test_auto_tls_processes.py",
-    "tests/e2e/test_tls_processes.py",
-    "tests/e2e/test_tls_rules_processes.py",
-    "tests/etcdctl_py/test_connection.py",
-    "tests/server/config/test_certificate_checks.py",
-    "tests/server/peers",
-    "tests/server/tls",
-)
-_IN_CONTAINER = (sys.executable, "-m", "tests.gate.in_container")
+_KUBERNETES, _CHART, _COMPOSE = "tests/kubernetes", "tests/chart", "tests/e2e/test_compose.py"
+_SIMULATED = ("tests/sim", "tests/search")
 PYTEST = str(Path(sys.executable).with_name("pytest"))
 _WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))
+_FOR_CHART = (needs.cluster, needs.docker) if _WITH_CLUSTER else (needs.cluster,)
 _MAKE = ("make", "--no-print-directory")
-# More workers than CPUs, because most of these tests wait for other processes. They take whole files,
-# in the order of `durations`.
-_IN_PARALLEL = (
-    "--numprocesses",
-    os.environ.get("WORKERS") or "6",
-    "--dist=loadfile",
-    "--no-loadscope-reorder",
-)
 
 
-# These are shorter than the slow tests, and their timeouts assume a machine that is less busy.
-MEDIUM_TESTS = ("-m", MEDIUM, "--numprocesses=4", "--dist=loadfile", "--no-loadscope-reorder")
+def _workers(count: int) -> tuple[str, ...]:
+    """Workers take whole files, in the order of `durations`."""
+    return f"--numprocesses={count}", "--dist=loadfile", "--no-loadscope-reorder"
+
+
+# Tests with real members often wait for them, so they get two workers for each CPU. tests/README.md has the
+# measurement.
+_IN_PARALLEL = _workers(int(os.environ.get("WORKERS") or 2 * worker_count()))
+# If one fault makes many tests wait for their timeouts, the first few say enough.
+_FAILING_EARLY = ("--limit-hangs", "--maxfail=3")
+MEDIUM_TESTS = ("-m", MEDIUM, *_IN_PARALLEL)
+_SERVERS = (needs.etcd, needs.old_etcd, needs.oldest_etcd)
 
 
 class Stage(NamedTuple):
@@ -54,126 +45,143 @@ class Stage(NamedTuple):
     summary: str
     command: tuple[str, ...]
     needs: tuple[Need, ...] = ()
-    beside: tuple[str, ...] = ()  # the next stages, which need not wait for its end
-    is_default: bool = True  # otherwise it runs only if it is named
 
 
-def all_stages() -> list[Stage]:
-    long_tests = (PYTEST, "-m", f"({LONG}) and not variation")
-    apart = [f"--ignore={path}" for path in (_KUBERNETES, _CHART, *_SIMULATED, *_WITH_BROWSER)]
-    tools = (
-        "actionlint",
-        "curl",
-        "h2load",
-        "haproxy",
-        "nginx",
-        "openssl",
-        "promtool",
-        "strace",
-        "traefik",
-        "unshare",
-        "weed",
-        "wrk",
-        "zsh",
-    )
-    servers = (needs.etcd, needs.old_etcd, needs.oldest_etcd, needs.docker, needs.postgres)
-    for_container = (needs.docker, needs.git_checkout, needs.etcd)
-    stages = [
-        # It mostly waits for pods. Beside `slow`, its API server gets too little CPU time to answer.
-        Stage(
-            "chart",
-            "the Helm chart",
-            (*_WITH_CLUSTER, *long_tests, _CHART),
-            (needs.cluster,),
-            beside=("quick", "medium", "javascript", "lowest", "simulation"),
-        ),
+def core_stages() -> list[Stage]:
+    """What `make test-core` runs."""
+    core = (PYTEST, "-m", f"({LONG}) and not nightly", *_FAILING_EARLY)
+    alone = (*core, *_workers(1))  # only a test in a worker can be ended from outside
+    return [
         Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*_MAKE, "test")),
-        Stage(
-            "medium",
-            "the other tests that need only Python and are not slow; most of them are in real time",
-            (PYTEST, *MEDIUM_TESTS),
-        ),
         Stage(
             "javascript",
             "JavaScript's formatting and types",
             (sys.executable, "-m", "tests.check_javascript"),
             needs.programs("biome", "tsc"),
         ),
-        Stage("lowest", "the README with the lowest versions of the dependencies", (*_MAKE, "test-lowest")),
         Stage(
             "simulation",
-            "the slow tests of the simulator, the model checker and miniraft.testing",
-            (*long_tests, *_IN_PARALLEL, *_SIMULATED),
-            (needs.etcd,),
+            "the slow tests of the simulator and the model checker",
+            (*core, *_workers(worker_count()), *_SIMULATED),
         ),
         Stage(
-            "container",
-            "`quick` and most TLS tests of `medium` as an ordinary user with a proxy, on the image's base",
-            (*_IN_CONTAINER, *_WITH_OPENSSL),
-            for_container,
+            "medium",
+            "the other tests that need only Python and are not slow; most of them are in real time",
+            (PYTEST, *MEDIUM_TESTS, *_FAILING_EARLY),
         ),
         Stage(
             "slow",
-            "the tests that are slow or need other programs, except those of other stages",
-            (*long_tests, *_IN_PARALLEL, *apart),
-            (*servers, needs.root, needs.history, *needs.programs(*tools)),
+            "real members, the comparison with etcd, the upgrade, and the main path of the client and tools",
+            (*core, *_IN_PARALLEL, *_without(_COMPOSE, _KUBERNETES, _CHART, *_SIMULATED, *_WITH_BROWSER)),
+            (
+                *_SERVERS,
+                needs.root,
+                needs.history,
+                *needs.programs("curl", "nginx", "openssl", "strace", "zsh"),
+            ),
         ),
         Stage(
             "browser",
-            "local clusters, their page and the playground",
-            (*long_tests, *_IN_PARALLEL, *_WITH_BROWSER),
-            (needs.browser, *needs.programs("tmux", "zsh")),
+            "the introduction in a browser, and the playground's simulation",
+            (*core, *_workers(worker_count()), *_WITH_BROWSER),
+            (needs.browser,),
         ),
-        # A control plane needs the CPUs for itself, so these run one at a time.
+        Stage("kubernetes", "an API server on miniraft", (*alone, _KUBERNETES), (needs.kubernetes,)),
+        # A first build downloads the dependencies, which may take longer than a test is allowed to.
+        Stage("image", "builds the image", (sys.executable, "-m", "tests.gate.image"), (needs.docker,)),
         Stage(
-            "kubernetes",
-            "a control plane on miniraft",
-            (*long_tests, _KUBERNETES),
-            (needs.kubernetes, needs.etcd, needs.docker, *needs.programs("openssl")),
+            "compose",
+            "the README under Compose, with three and with five members",
+            (*alone, _COMPOSE),
+            (needs.docker, *needs.programs("zsh")),
         ),
-        # Installing wine and a Python for it takes minutes.
         Stage(
-            "wine",
-            "the client and etcdctl-py in a Python for Windows; only if it is named",
-            (PYTEST, "tests/systems/under_wine.py"),
-            (needs.windows_python,),
-            is_default=False,
+            "chart",
+            "the Helm chart's templates, and an install",
+            (*_WITH_CLUSTER, *alone, _CHART),
+            _FOR_CHART,
+        ),
+    ]
+
+
+def nightly_stages() -> list[Stage]:
+    """What `make test-all` runs after the core, and before the fresh seeds."""
+    nightly = (PYTEST, "-m", "nightly")
+    tools = ("actionlint", "curl", "h2load", "haproxy", "nginx", "openssl", "promtool", "strace", "traefik")
+    programs = needs.programs(*tools, "unshare", "weed", "wrk", "zsh")
+    for_kubernetes = (needs.kubernetes, needs.etcd, needs.docker, *needs.programs("openssl"))
+    return [
+        Stage("lowest", "the README with the lowest versions of the dependencies", (*_MAKE, "test-lowest")),
+        Stage(
+            "first-release",
+            "the upgrade from the first release",
+            (PYTEST, "tests/promises/first_release.py"),
+            (needs.history,),
         ),
         Stage(
             "incidents",
-            "doctor's advice in incidents on the real etcd; only if it is named",
+            "doctor's advice in incidents on the real etcd",
             (PYTEST, "tests/tools/doctor/incidents.py"),
             (needs.etcd, needs.root),
-            is_default=False,
         ),
         Stage(
-            "first-release",
-            "the upgrade from the first release; only if it is named",
-            (PYTEST, "tests/promises/first_release.py"),
-            (needs.history,),
-            is_default=False,
+            "wine",
+            "the client and etcdctl-py in a Python for Windows",
+            (PYTEST, "tests/systems/under_wine.py"),
+            (needs.windows_python,),
         ),
         Stage(
-            "more-container",
-            "like `container`, but with all of `medium`; only if it is named",
-            (*_IN_CONTAINER, "tests"),
-            for_container,
-            is_default=False,
+            "container",
+            "`quick` and `medium` as an ordinary user with a proxy, on the image's base",
+            (sys.executable, "-m", "tests.gate.in_container"),
+            (needs.docker, needs.git_checkout, needs.etcd),
         ),
-    ]
-    return stages + [
-        _variations_of(stage) for stage in stages if stage.name in ("slow", "browser", "kubernetes")
+        Stage(
+            "more-chart",
+            "the life of a Helm release",
+            (*_WITH_CLUSTER, *nightly, _CHART),
+            _FOR_CHART,
+        ),
+        # A control plane needs the CPUs for itself, so these run one at a time.
+        Stage("more-kubernetes", "a control plane and its drills", (*nightly, _KUBERNETES), for_kubernetes),
+        Stage(
+            "more-browser",
+            "local clusters, every lesson, and the playground in a browser",
+            (*nightly, *_IN_PARALLEL, *_WITH_BROWSER),
+            (needs.browser, *needs.programs("tmux", "zsh")),
+        ),
+        Stage(
+            "more-slow",
+            "all other tests that core.txt leaves out",
+            (*nightly, *_IN_PARALLEL, *_without(_KUBERNETES, _CHART, *_WITH_BROWSER)),
+            (*_SERVERS, needs.docker, needs.postgres, needs.root, needs.history, *programs),
+        ),
+        Stage("drills", "every drill with each of its causes", (*_MAKE, "test-drills"), for_kubernetes),
+        Stage(
+            "situations",
+            "upgrades and repairs of Helm releases in trouble",
+            (*_WITH_CLUSTER, *_MAKE, "test-chart-situations"),
+            (needs.cluster, needs.docker, needs.history, *needs.programs("weed")),
+        ),
     ]
 
 
-def _variations_of(stage: Stage) -> Stage:
-    summary = f"what variations.txt takes out of `{stage.name}`; only if it is named"
-    command = (*stage.command, "-m", "variation")  # the last -m counts
-    return Stage(f"more-{stage.name}", summary, command, stage.needs, is_default=False)
+def seeds_stage() -> Stage:
+    """The last stage of `make test-all`."""
+    minutes = os.environ.get("MINUTES") or "30"
+    return Stage(
+        "seeds",
+        f"fresh seeds for the simulator and the other testers, for MINUTES={minutes}",
+        (sys.executable, "-m", "tests.gate.long_runs", minutes),
+    )
+
+
+def _without(*paths: str) -> list[str]:
+    return [f"--ignore={path}" for path in paths]
 
 
 def stages_of(whole: list[str], quick: list[str], *, has_javascript: bool) -> list[Stage]:
-    """Stages for all tests of some files and the quick tests of others, split as in the full suite."""
+    """Stages for all tests of some files, the nightly ones too, and for the quick tests of others."""
 
     def under(*starts: str) -> list[str]:
         return [file for file in whole if file.startswith(starts)]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.gate import needs
+from tests.gate import commands, engine, needs
 from tests.gate.__main__ import main
 from tests.gate.stages import Stage
 from tests.support.patience import PATIENCE_SECONDS
@@ -33,10 +33,10 @@ def stage(name, then="true", lacks=()):
     return Stage(name, "", ("sh", "-c", f"echo {name} >>build/ran; {then}"), needs.programs(*lacks))
 
 
-def run(stages, *words):
+def run(stages, *words, others=()):
     """Returns the exit code and the stages that ran."""
     Path("build/ran").write_text("")
-    return main(words, stages), Path("build/ran").read_text().split()
+    return main(words, stages, others), Path("build/ran").read_text().split()
 
 
 def outcomes(output):
@@ -44,29 +44,59 @@ def outcomes(output):
     return {row[:16].strip(): row[25:] for row in rows if not row.startswith("With --resume")}
 
 
-def test_a_failure_does_not_hide_the_later_stages(capsys):
-    stages = [stage("a"), stage("b", "exit 3"), Stage("c", "", ("./missing",)), stage("d")]
-    assert run(stages) == (1, ["a", "b", "d"])
+def test_the_core_stops_at_the_first_failure(capsys):
+    assert run([stage("a"), stage("b", "exit 3"), stage("c")]) == (1, ["a", "b"])
+    expected = {"a": "passed", "b": "FAILED", "c": "not run", "together": "FAILED"}
+    assert outcomes(capsys.readouterr().out) == expected
+
+
+def test_with_all_a_failure_does_not_hide_the_later_stages(capsys):
+    core, others = [stage("a"), stage("b", "exit 3")], [Stage("c", "", ("./missing",)), stage("d")]
+    assert run(core, "--all", others=others) == (1, ["a", "b", "d"])
     expected = {"a": "passed", "b": "FAILED", "c": "FAILED", "d": "passed", "together": "FAILED"}
     assert outcomes(capsys.readouterr().out) == expected
 
 
-def test_a_stage_that_is_no_default_runs_only_if_it_is_named():
-    stages = [stage("a"), stage("b")._replace(is_default=False)]
-    assert (run(stages), run(stages, "b")) == ((0, ["a"]), (0, ["b"]))
+def test_a_stage_outside_the_core_runs_only_with_all_or_if_it_is_named():
+    core, others = [stage("a")], [stage("b")]
+    assert run(core, others=others) == (0, ["a"])
+    assert run(core, "--all", "--resume", others=others) == (0, ["b"]), "it goes on from the core's run"
+    assert run(core, "b", others=others) == (0, ["b"])
 
 
-def test_a_stage_runs_beside_those_that_it_names_and_ends_before_the_others(capsys):
-    waits = "until test -e build/b; do sleep 0.05; done; sleep 0.3; echo its words; touch build/a; false"
-    stages = [
-        stage("a", waits)._replace(beside=("b",)),
-        stage("b", "touch build/b"),
-        stage("c", "test -e build/a"),
-    ]
-    assert run(stages)[0] == 1
+@pytest.fixture
+def fake_docker(monkeypatch):
+    """Puts a program `docker` with this script on the PATH, and makes the waits for the engine short."""
+
+    def install(script, silence_seconds):
+        Path("build/docker").write_text(f"#!/bin/sh\n{script}\n")
+        Path("build/docker").chmod(0o755)
+        monkeypatch.setenv("PATH", f"{Path('build').absolute()}:{os.environ['PATH']}")
+        monkeypatch.setattr(engine, "_SILENCE_SECONDS", silence_seconds)
+        monkeypatch.setattr(engine, "_PAUSE_SECONDS", 0.01)
+        monkeypatch.setattr(commands, "_CLEAN_UP_SECONDS", 0.1)
+
+    return install
+
+
+@pytest.mark.executes_tmp_path
+@pytest.mark.parametrize("fault", ["exec sleep 60", "exit 1"])
+def test_an_engine_that_stops_answering_ends_the_run(fake_docker, capsys, fault):
+    fake_docker(f"test ! -e build/broken || {fault}", silence_seconds=1)
+    hangs = stage("a", "trap '' TERM; touch build/broken; sleep 600")._replace(needs=(needs.docker,))
+    assert run([hangs, stage("b")], "--all") == (1, ["a"])
     output = capsys.readouterr().out
-    assert outcomes(output) == {"a": "FAILED", "b": "passed", "c": "passed", "together": "FAILED"}
-    assert "its words\n=== a: FAILED" in output
+    assert "The Docker engine has not answered" in output
+    assert outcomes(output) == {"a": "INTERRUPTED", "b": "not run", "together": "FAILED"}
+
+
+@pytest.mark.executes_tmp_path
+def test_an_engine_that_fails_once_ends_nothing(fake_docker):
+    script = 'test "$1" = ps || exit 0; echo >>build/asked; test $(wc -l <build/asked) -ne 2'
+    fake_docker(script, silence_seconds=PATIENCE_SECONDS)
+    Path("build/asked").touch()
+    waits = stage("a", "until test $(wc -l <build/asked) -gt 3; do sleep 0.05; done")
+    assert run([waits._replace(needs=(needs.docker,)), stage("b")]) == (0, ["a", "b"])
 
 
 def test_stages_are_chosen_by_name(capsys):
@@ -95,6 +125,11 @@ def test_a_pass_counts_only_for_the_same_files(change):
     assert run([stage("a")], "--resume") == (0, ["a"])
 
 
+def test_a_pass_counts_only_for_the_same_command():
+    run([stage("a", "true 0 minutes")])
+    assert run([stage("a", "true 30 minutes")], "--resume") == (0, ["a"])
+
+
 def test_a_pass_does_not_count_if_a_file_changed_meanwhile():
     run([stage("a", "touch new")])
     Path("new").unlink()
@@ -120,8 +155,8 @@ from tests.gate.__main__ import Stage, main
 signal.signal(signal.SIGHUP, signal.SIG_IGN)
 waits = "touch build/{0}; until test -e build/{0}-ends; do sleep 0.05; done"
 heeds = "import os, signal, sys; signal.signal(1, signal.SIG_DFL); os.execvp('sh', ['sh', '-c', sys.argv[1]])"
-stages = [Stage(name, "", (sys.executable, "-c", heeds, waits.format(name))) for name in "zabc"]
-sys.exit(main([], [stages[0]._replace(beside=("a", "b", "c")), *stages[1:]]))
+stages = [Stage(name, "", (sys.executable, "-c", heeds, waits.format(name))) for name in "abc"]
+sys.exit(main([], stages))
 """
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     with subprocess.Popen(
@@ -129,7 +164,6 @@ sys.exit(main([], [stages[0]._replace(beside=("a", "b", "c")), *stages[1:]]))
     ) as gate:
         try:
             until(Path("build/a").exists, "the first stage")
-            until(Path("build/z").exists, "the stage beside it")
             os.killpg(gate.pid, signal.SIGHUP)
             Path("build/a-ends").touch()
             until(Path("build/b").exists, "the second stage")
@@ -137,5 +171,5 @@ sys.exit(main([], [stages[0]._replace(beside=("a", "b", "c")), *stages[1:]]))
             gate.terminate()
         output = gate.communicate(timeout=PATIENCE_SECONDS)[0].decode()
     assert gate.returncode == 1
-    expected = {"z": "INTERRUPTED", "a": "passed", "b": "INTERRUPTED", "c": "not run", "together": "FAILED"}
+    expected = {"a": "passed", "b": "INTERRUPTED", "c": "not run", "together": "FAILED"}
     assert outcomes(output) == expected

@@ -1,4 +1,4 @@
-"""Test files without the prefix `test_`, which the full suite does not run, stay runnable."""
+"""Test files without the prefix `test_`, which pytest collects only if they are named, stay runnable."""
 
 import re
 import subprocess
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.gate.long_runs import TESTERS
-from tests.gate.stages import all_stages
+from tests.gate.stages import nightly_stages
 
 ROOT = Path(__file__).parents[2]
 
@@ -26,7 +26,7 @@ def files():
 
 def test_each_file_belongs_to_a_make_target(files):
     words = (ROOT / "Makefile").read_text().split()
-    words += [word for stage in all_stages() for word in stage.command]
+    words += [word for stage in nightly_stages() for word in stage.command]
     words += [word for tester in TESTERS for line in tester.lines for word in line.split()]
     assert [file for file in files if file not in words] == []
 

@@ -22,7 +22,7 @@ markers =
     medium
     slow
     programs
-    variation
+    nightly
     smoke
 """
 KINDS = """

@@ -10,8 +10,8 @@ conditions.py  the conditions of our own rules, to be taken out
 
 `scenarios.py` has the bounds: the members, a few first steps that lead to a fragile moment, and the actions
 that may follow. A table there combines each kind of membership change, between one and four voters, with a
-rollback of the leader or a follower and a disk that has stopped syncing. `make test-all` takes the first step
-or two of each scenario, and `make test-long` takes random steps beyond them.
+rollback of the leader or a follower and a disk that has stopped syncing. The core takes the first step
+or two of each scenario, and `make test-all` takes random steps beyond them.
 
 A step is one action, such as a timeout, a write, a crash or a rollback, and then any number of waves of
 messages within any group of members. The other messages are lost, or are overtaken and arrive late and

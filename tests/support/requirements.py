@@ -8,7 +8,7 @@ from importlib.util import find_spec
 import pytest
 
 # Each test belongs to exactly one of these three selections. `make test` runs the last.
-LONG = "slow or programs or variation"
+LONG = "slow or programs or nightly"
 MEDIUM = f"not ({LONG}) and (real_time or medium) and not smoke"
 QUICK = f"not ({LONG}) and (smoke or not (real_time or medium))"
 # A test with one of these as a parameter has the marker `programs`.

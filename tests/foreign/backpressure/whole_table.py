@@ -1,6 +1,6 @@
 """Every workload on every path, with and without deadlines. The real etcd is the control.
 
-`make test-long` runs it: pytest tests/foreign/backpressure/whole_table.py
+The stage `seeds` runs it: pytest tests/foreign/backpressure/whole_table.py
 """
 
 import pytest

@@ -1,7 +1,7 @@
 """Lines of the kinds that courses and notes for the CKA exam teach. Each works, or says what to type instead.
 
 The drill's ports are not the usual ones, so 2379 in a line must lead to the drill's member too.
-`make test-drills` runs this file; test_command.py has a few such lines for `make test-all`.
+`make test-drills` runs this file; test_command.py has a few such lines too.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Incidents on the real etcd, ended by following our advice to the letter. Too long for `make test-all`:
+"""Incidents on the real etcd, ended by following our advice to the letter. Too long for the core:
 
     pytest tests/tools/doctor/incidents.py
 

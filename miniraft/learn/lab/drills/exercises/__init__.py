@@ -6,6 +6,5 @@ its `check` tells only the `symptom` until the learner has found the cause. `bac
 
 Run `make test-drills` after you change a drill. It types every drill into zsh, with each of its causes: at
 least two wrong solutions, and the printed one. It also runs the five Kubernetes drills in their Compose
-service. The full suite uses bash, runs only one drill in that service, and leaves out `join-nodes`,
-`external-etcd`, most causes of `api-server` and `scheduling`, and those in tests/gate/variations.txt.
+service. `make test-all` includes it, whereas `make test-core` solves only the drill `restore`.
 """
