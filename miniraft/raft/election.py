@@ -21,6 +21,7 @@ from miniraft.raft.message import RequestVote, RequestVoteReply, VoteResult, is_
 from miniraft.raft.observation import (
     HIGHER_TERM,
     RAISING_TERM,
+    RESTORE,
     ElectionStarted,
     LeaderChanged,
     LeaderElected,
@@ -106,15 +107,18 @@ def follow(raft: Raft, leader: int) -> None:
     raft.timer.leader_heard(raft.ticks)
 
 
-def set_leader(raft: Raft, leader: int) -> None:
-    """Records the current leader. Reads forwarded to the previous one fail."""
+def set_leader(raft: Raft, leader: int, *, is_news: bool = True) -> None:
+    """Records the current leader. Reads forwarded to the previous one fail.
+
+    Without `is_news`, the change is not reported: a leader that only raises its term has not been lost.
+    """
     if leader == raft.leader:
         return
     read_index.fail_forwarded(raft)
     raft.following.drop_ack()
     raft.liveness.leader_changed()
     previous, raft.leader = raft.leader, leader
-    if leader != raft.member_id:
+    if is_news and leader != raft.member_id:
         raft.outbox.observations.append(LeaderChanged(raft.term, leader, previous))
 
 
@@ -186,14 +190,14 @@ def campaign_first(raft: Raft, connected: Container[int]) -> None:
     present = [voter for voter in voters if voter == raft.member_id or voter in connected]
     is_due = len(present) >= max(2, majority(len(voters))) and min(present) == raft.member_id
     if is_due and raft.role == Role.FOLLOWER and raft.leader == NO_MEMBER:
-        campaign(raft, first=True)
+        campaign(raft, reason="first")
 
 
-def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None:
+def campaign(raft: Raft, transfer: bool = False, *, reason: str = "") -> None:
     """Starts an election. A member that may not campaign only forgets its silent leader.
 
-    `transfer`: the leader has asked for it, so the pre-vote is skipped. `first`: it is a new cluster's first
-    election, which is only reported.
+    `transfer`: the leader has asked for it, so the pre-vote is skipped. `reason` is only reported. Without
+    one, it is the transfer or the timer.
     """
     if not may_campaign(raft):
         if not succession.doubts_leader(raft):
@@ -201,10 +205,7 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
         raft.timer.skip_to(raft.timer.timeout)  # retry on every tick
         return
     raft.candidacy.is_transfer = transfer
-    if transfer:
-        raft.candidacy.start_reason = "transfer"
-    else:
-        raft.candidacy.start_reason = "first" if first else raft.timer.expiry_reason
+    raft.candidacy.start_reason = reason or ("transfer" if transfer else raft.timer.expiry_reason)
     wants_pre_vote = raft.settings.pre_vote or succession.doubts_leader(raft)
     # A member that recovers learns from the pre-votes which terms it may have led already.
     if raft.recovery is not None or (wants_pre_vote and not transfer):
@@ -217,9 +218,14 @@ def campaign_in(raft: Raft, term: int) -> None:
     """Lets a leader skip to `term`, as if it had lost the elections in between, and transfer to itself.
 
     Our addition, for a restored or forced cluster. Terms need not be consecutive, so Raft's rules still hold.
+    While the member may not campaign, it stays the leader, and the caller has to try again.
     """
+    if not may_campaign(raft):
+        return
+    set_leader(raft, NO_MEMBER, is_news=False)
+    become_follower(raft, raft.term, NO_MEMBER, RAISING_TERM)  # reported in the term that it has led
     become_follower(raft, term - 1, NO_MEMBER, RAISING_TERM)
-    campaign(raft, transfer=True)
+    campaign(raft, transfer=True, reason=RESTORE)
 
 
 def handle_timeout_now(raft: Raft, message: TimeoutNow) -> None:
@@ -402,6 +408,8 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
         return
     if result is None:
         if not pre_vote and message.term > raft.term:
+            if message.is_transfer and candidate == raft.leader:  # to itself: see `campaign_in`
+                set_leader(raft, NO_MEMBER, is_news=False)
             become_follower(raft, message.term, NO_MEMBER, HIGHER_TERM)
         result = _refusal_of_candidate(raft, message)
     if result is None:

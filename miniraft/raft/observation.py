@@ -10,6 +10,9 @@ from typing import NamedTuple
 
 from miniraft.raft.message import is_granted
 
+# The reason of the election in which the first leader of a restored or forced cluster skips to a later term.
+RESTORE = "restore"
+
 
 class ElectionStarted(NamedTuple):
     """This member started an election, `ticks_without_leader` ticks after it last heard from a leader."""
@@ -17,7 +20,8 @@ class ElectionStarted(NamedTuple):
     term: int  # the term it campaigns for
     pre_vote: bool
     ticks_without_leader: int
-    reason: str  # "timeout", "transfer", "disconnected" (from the leader) or "first" (of a new cluster)
+    # "timeout", "transfer", "disconnected" (from the leader), "first" (of a new cluster) or RESTORE
+    reason: str
 
 
 class VoteCast(NamedTuple):

@@ -17,6 +17,7 @@ _PRELUDE = """
 import { History } from "./history.js";
 import * as absence from "./absence.js";
 import * as story from "./story.js";
+import { columnsOf } from "./columns.js";
 import { doneEarly } from "./early.js";
 import { ballotsOf, whyWords } from "./election.js";
 import { firstElection } from "./first-election.js";
@@ -121,6 +122,23 @@ def test_the_strip_and_the_steps_tell_why_the_winner_stood(evaluate, why, becaus
     assert lesson in told["lesson"]
     assert unlike in told.get("unlike", "")
     assert ("unlike" in told) == bool(unlike)
+
+
+@pytest.mark.parametrize(("size", "age_ms"), [(3, 100), (3, 3_600_000), (1, 100)])
+def test_the_large_term_of_a_restore_is_explained_for_as_long_as_it_lasts(evaluate, size, age_ms):
+    strip = evaluate(f"whyWords(now, {100 + age_ms}, 6000)", healthy(size, "restore"), size)
+    assert strip.startswith("The cluster was restored or forced, so n1 ")
+    assert "from the clock" in strip
+
+
+def test_a_column_of_the_logs_is_as_wide_as_its_term_needs(evaluate):
+    def width(term, key):
+        entry = {"index": 1, "term": term, "operation": "put", "key": key}
+        log = {"commit": 1, "applied": 1, "last": 1, "entries": [entry]}
+        return evaluate(f"columnsOf([{json.dumps(log)}], 800)[0].width")
+
+    as_long_as_the_term = "k" * (len("term 63873854 ✓") - len("put "))
+    assert width(2, "a") < width(63_873_854, "a") == width(2, as_long_as_the_term)
 
 
 def test_nothing_is_told_before_the_winner_has_reported(evaluate):

@@ -252,6 +252,31 @@ def test_a_restore_is_told_once(viewer, sign):
     assert viewer.waits().voters == 2
 
 
+@pytest.mark.parametrize(
+    ("entries", "told"),
+    [
+        pytest.param([("bump revision", b"")], [], id="alone"),
+        pytest.param([], [], id="a status, which has no entries"),
+        pytest.param(
+            [("bump revision", b""), ("put", b"a")], ['n3 put "a" (entry 8, term 2)'], id="and a put"
+        ),
+    ],
+)
+def test_the_revisions_that_a_restore_skips_are_no_writes(viewer, entries, told):
+    viewer.hears(1, 2, 3, **applied(8, 6_387_385_486_647, *entries))
+    assert viewer.said("write") == told
+
+
+def test_the_election_after_a_restore_reaches_the_page_with_its_reason(viewer):
+    events = [
+        event(500, 63_873_854, election_started={"reason": "restore"}),
+        event(501, 63_873_854, leader_elected={}),
+    ]
+    viewer.hears(1, term=63_873_854, events=events)
+    assert viewer.said("election")[0].startswith("n1 the cluster was restored or forced: ")
+    assert viewer.records("raft", "n1")[-1]["why"] == "restore"
+
+
 def test_a_deposed_leader_and_a_stranger_are_no_restore(viewer):
     viewer.hears(2, 3, leader=2, term=3, **applied(90, 80))
     viewer.waits()

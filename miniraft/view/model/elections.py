@@ -60,7 +60,7 @@ class RaftState(NamedTuple):
     leader: str = ""
     cast: Round = Round()  # its votes on others, in the latest round it voted in
     received: Round = Round()  # the votes on its own latest candidacy
-    why: str = ""  # the reason for its last candidacy: timeout, disconnected or transfer
+    why: str = ""  # the reason for its last candidacy, as in `ElectionStarted`
     silence_ms: int = 0  # how long it had not heard from a leader before that candidacy
 
     def after(self, step: Step, name: str) -> RaftState:

@@ -32,8 +32,11 @@ class Writes:
         written = [entry for entry in new if entry.operation.startswith(_OF_CLIENTS)]
         if state.revision == self._revision:  # so its puts were refused, as under an alarm
             written = [entry for entry in written if entry.operation != "put"]
-        # The revision also counts what the end of the log no longer shows.
-        count = max(len(written), state.revision - self._revision)
+        # The revision also counts what the end of the log no longer shows. But an entry writes at most one
+        # revision, so a larger step is that of a restore, which raises the revision without any write.
+        revisions = state.revision - self._revision
+        is_raised = revisions > state.applied_index - self._index
+        count = len(written) if is_raised else max(len(written), revisions)
         if count:
             self._count += count
             self._last = written[-1] if written else None

@@ -39,6 +39,12 @@ export function labelOf({ operation, key, value = "" }) {
 }
 
 /**
+ * Returns the letters of a cell's longer line. That may be its term, which has eight digits or more after a restore.
+ * @type {(entry: Entry) => number}
+ */
+const lettersOf = (entry) => Math.max(labelOf(entry).join(" ").trim().length, `term ${entry.term} ✓`.length);
+
+/**
  * Returns the latest columns that fit. An uncommitted write that was left behind keeps its own, however far the
  * others are.
  * @param {Log[]} logs
@@ -54,7 +60,7 @@ export function columnsOf(logs, width) {
   for (const index of [...new Set(told.length ? told : latest)].sort((one, other) => one - other)) {
     const entries = logs.flatMap((log) => entryIn(log, index) ?? []);
     const folds = entries.length > 0 && entries.every(isBookkeeping);
-    const letters = Math.max(LEAST_LETTERS, ...entries.map((entry) => labelOf(entry).join(" ").trim().length));
+    const letters = Math.max(LEAST_LETTERS, ...entries.map(lettersOf));
     const own = folds ? BOOKKEEPING_PX : Math.ceil(letters * LETTER_PX) + FRAME_PX;
     const previous = columns.at(-1);
     if (folds && previous?.isBookkeeping && previous.last === index - 1) previous.last = index;

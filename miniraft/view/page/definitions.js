@@ -185,7 +185,7 @@ export const DEFINITIONS = [
   {
     name: "Term",
     forms: "terms?",
-    text: "A numbered period with at most one leader. Each election begins a new term, and a member that hears of a higher term gives way.",
+    text: "A numbered period with at most one leader. Each election begins a new term, and a member that hears of a higher term gives way. After a restore, miniraft takes the term from the clock, so it is very large.",
   },
   {
     name: "Transaction",

@@ -61,6 +61,16 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
       lesson: "That is a shortcut of miniraft: a new cluster of etcd waits for a random timer.",
     };
   }
+  if (why === "restore") {
+    return {
+      because: "the cluster was restored or forced",
+      stations: ["the cluster is restored", `${name} skips to a later term`],
+      lesson:
+        `The cluster was restored or forced, so ${name} stood for election in a term that it took from the clock. ` +
+        "The number is this large so that no client sees the term go back.",
+      unlike: "The cluster has been restored or forced, so its leader has not just been paused.",
+    };
+  }
   if (why !== "timeout") return null;
   const after = isOneTimer(silenceMs, longestTimerMs) ? ` after ${seconds(silenceMs)}` : "";
   const leaderless = `it had no leader${silenceMs > longestTimerMs ? ` for ${seconds(silenceMs)}` : ""}`;

@@ -165,6 +165,30 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     ]
 
 
+def test_the_election_after_a_restore_is_logged_as_that_and_without_a_warning():
+    cluster = RaftCluster()
+    cluster.elect(1)
+    led_term = cluster[1].term
+    for host in cluster.hosts.values():
+        host.observations.clear()
+    cluster[1].campaign_in(63_873_854)
+    cluster.settle()
+    assert (cluster[1].leader, cluster[1].term) == (1, 63_873_854)
+    lines = {
+        member_id: [new_narrator().describe(seen, 0) for seen in host.observations]
+        for member_id, host in cluster.hosts.items()
+    }
+    every_line = [line for own in lines.values() for line in own]
+    assert {line.level for line in every_line} == {"info"}
+    assert {line.fields["term"] for line in every_line} == {led_term, 63_873_854}
+    assert lines[1][0].message == f"steps down as leader in term {led_term}: raising the term"
+    assert lines[1][1].message.startswith("the cluster was restored or forced: standing for election")
+    assert [line.message for line in lines[2]] == [
+        "gave its vote to m1 for term 63873854",
+        "follows m1, leader of term 63873854",
+    ]
+
+
 def test_the_fields_of_a_real_election_count_the_votes_as_they_arrive():
     """Of five members, m2 refuses m1, because it has a longer log. The votes of two others are enough."""
     cluster = RaftCluster(voters=(1, 2, 3, 4, 5), logs={2: entries_of(1)}, terms={2: 1}, pre_vote=False)
