@@ -265,7 +265,7 @@ def load(directory: Path) -> ClusterLayout | None:
     has_numbers = all(0 < member.number <= MAX_NODES for member in members)
     if not ports or not has_numbers or not all(0 < port <= MAX_PORT for port in ports):
         raise ClusterError(
-            f"{file} is damaged; delete the directory {directory}, or choose another --data-dir"
+            f"{file} is damaged; choose another --data-dir, or delete {directory} if its keys are not needed"
         )
     return ClusterLayout(directory.absolute(), members, tls, has_changed)
 

@@ -137,9 +137,12 @@ class Change:
             if not member.is_learner and (member.has_started or member.name in running)
         }
         if text in joined:
-            raise ClusterError(
-                f"{text} is a member already; to give it new data: {self._owner.prefix}replace {text}"
-            )
+            prefix = self._owner.prefix
+            if text in states and text not in running:
+                raise ClusterError(
+                    f"{text} is a member already, and only has to be started: {prefix}start {text}"
+                )
+            raise ClusterError(f"{text} is a member already; to add another, leave out the name: {prefix}add")
         if len(joined) >= MAX_NODES:
             raise ClusterError(f"a cluster here has at most {MAX_NODES} members; remove one first")
         name, peer_url = self._owner.place(
@@ -162,8 +165,8 @@ class Change:
                     f"{self._owner.prefix}add {other.name}",
                 )
                 raise ClusterError(
-                    f"{other.name} has not fully joined; remove it, or finish that first: "
-                    f"{promote if is_foreign else add}"
+                    f"{other.name} has not fully joined; first finish that with "
+                    f"`{promote if is_foreign else add}`, or remove it"
                 )
             if not self._runs(other):
                 how = "restart" if state else "start"

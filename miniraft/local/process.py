@@ -83,6 +83,11 @@ class Process:
         """Whether the process was told to exit, and has not yet."""
         return self._state_after_exit is not None
 
+    @property
+    def was_stopped(self) -> bool:
+        """Whether the last process ended as it does when anybody stops or kills it, and not by a failure."""
+        return self.exit_code in (0, -signal.SIGTERM, -signal.SIGINT, -signal.SIGKILL)
+
     # Commands. All raise ClusterError if the state does not allow them. -------------------------
     def start(self) -> None:
         """Starts the process now."""

@@ -115,7 +115,7 @@ def command(
         extension.check(values)
     existing = layouts.load(directory)
     if existing and interactive and not fresh and (found := difference(existing, options)):
-        click.echo(f"{found}.")
+        click.echo(f"{found}. To run that cluster, answer no, and leave out the options.")
         options = options._replace(fresh=True)
     if existing and options.fresh and not yes:
         with locked(directory):  # a running cluster cannot be deleted

@@ -1,4 +1,4 @@
-"""Explains why a command finds no cluster, or another than the default.
+"""Names a cluster's directory in commands, and explains why a command finds no cluster, or another one.
 
 `miniraft cluster env` sets $MINIRAFT_CLUSTER ("the variable"), which may stay in a shell after that cluster
 has stopped.
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from pathlib import Path
 
 from miniraft.local import control
@@ -22,6 +23,21 @@ _UNDER_COMPOSE = """Docker Compose runs this cluster, so control it from the hos
   docker compose kill n1     (or stop, start, pause, unpause, logs)
   docker compose exec view etcdctl-py endpoint status
   docker compose exec view miniraft view partition n1     (or heal)"""
+
+
+def data_dir_option(directory: Path) -> str:
+    """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
+    is_default = directory == Path(DEFAULT_DIRECTORY).absolute()
+    return "" if is_default else f" --data-dir {shlex.quote(str(directory))}"
+
+
+def cluster_command(directory: Path, *words: str) -> str:
+    """Returns the shell line of `miniraft cluster` with these words, for the cluster in `directory`."""
+    # `make cluster` runs .venv/bin/miniraft, which is not on the PATH.
+    started_as = Path(sys.argv[0])
+    is_in_clone = started_as.name == "miniraft" and not started_as.is_absolute()
+    program = sys.argv[0] if is_in_clone else "miniraft"
+    return shlex.join((program, "cluster", *words)) + data_dir_option(directory)
 
 
 def is_from_variable(directory: Path) -> bool:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from miniraft.common import system
 from miniraft.common.child_python import module_command
 from miniraft.learn.cluster.control import ask, is_running, wait_until_ready
+from miniraft.learn.cluster.directory import cluster_command
 from miniraft.learn.cluster.run import locked
 from miniraft.local.layout import as_typed
 from miniraft.local.state import ClusterError
@@ -39,12 +40,13 @@ def restore(layout: ClusterLayout, snapshot: Path, log: Callable[[str], object])
     if not is_running(layout.directory):
         with locked(layout.directory):
             _replace_data(layout, log)
-        log("restored; the next start uses the restored data")
+        log(f"restored; to start the cluster with the restored data: {cluster_command(layout.directory)}")
         return
     log(ask(layout.directory, "stop", "all")["message"])
     try:
         _replace_data(layout, log)
     finally:
+        log(cluster_command(layout.directory, "start"))
         log(ask(layout.directory, "restart", "all")["message"])
     if not wait_until_ready(layout.directory):
         raise ClusterError(

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.common.stopping import stop_signals
 from miniraft.learn.cluster.control import control_server
+from miniraft.learn.cluster.directory import cluster_command
 from miniraft.local import layout as layouts
 from miniraft.local.cluster import LocalCluster
 from miniraft.local.fork_server import ForkServer
@@ -218,8 +219,8 @@ async def _run(
 
 
 async def _until_stopped(supervisor: Supervisor, stop: asyncio.Event) -> None:
-    """Waits until `stop` is set, or until every member has exited on its own."""
-    while not stop.is_set() and not supervisor.all_exited:
+    """Waits until `stop` is set, or until every member has failed."""
+    while not stop.is_set() and not supervisor.has_failed:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), 0.2)
 
@@ -228,8 +229,9 @@ def _print_how_to_continue(directory: Path) -> None:
     name = layouts.as_typed(directory)
     with contextlib.suppress(OSError):  # the terminal may be gone
         sys.stdout.write(
-            f"The cluster has stopped. Its data is kept in {name} for the next start; "
-            f"to delete it: rm -r {shlex.quote(name)}\n"
+            f"The cluster has stopped. Its data is kept in {name} for the next start.\n"
+            f"To start it again: {cluster_command(directory)}\n"
+            f"To delete it instead: rm -r {shlex.quote(name)}\n"
         )
 
 
@@ -238,7 +240,9 @@ def _print_problems(supervisor: Supervisor) -> None:
         if event.kind == "problem":
             sys.stderr.write(f"{event.member}: {event.text}\n")
     logs = ", ".join(str(process.log_file) for process in supervisor.cluster.processes.values())
+    directory = supervisor.cluster.layout.directory
     sys.stderr.write(
         f"miniraft cluster: all members have exited; see their logs: {logs}\n"
-        "If their data is the cause and is not needed, delete it: --fresh (make cluster ARGS=--fresh)\n"
+        f"Their data is kept. Correct the cause, and start the cluster again: {cluster_command(directory)}\n"
+        "Only if their data is the cause and is not needed, delete it: --fresh (make cluster ARGS=--fresh)\n"
     )

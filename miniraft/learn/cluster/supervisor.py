@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-import sys
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.certs import client_certificate
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.common.background import keep_running
 from miniraft.learn.cluster.changes import ProcessOwner
-from miniraft.local.layout import DEFAULT_DIRECTORY, as_typed
+from miniraft.learn.cluster.directory import cluster_command, data_dir_option
+from miniraft.local.layout import as_typed
 from miniraft.local.logs import MemberLog
 from miniraft.local.membership import Change
 from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
@@ -27,6 +26,7 @@ from miniraft.view.sources.source import Offer
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
+    from pathlib import Path
 
     from miniraft.learn.cluster.extension import Running
     from miniraft.local.cluster import LocalCluster
@@ -68,6 +68,7 @@ class Supervisor:
         self._changing = asyncio.Lock()
         self._change: asyncio.Future[str] | None = None
         self._is_stopping = False
+        self._can_start = True  # until the fork server exits
         ViewCutter(self.source).attach()
         for member in layout.members:
             self._show(member)
@@ -75,7 +76,7 @@ class Supervisor:
 
     def _offer(self) -> Offer:
         directory = self.cluster.layout.directory
-        arguments = _quoted_arguments(directory)
+        arguments = data_dir_option(directory)
         words = dict.fromkeys((*COMMANDS, *CHANGES), " {name}") | {"partition": " {groups}", "heal": ""}
         offer = Offer(
             kind="cluster",
@@ -298,12 +299,19 @@ class Supervisor:
         return f"{why} (its log: {as_typed(self._processes[name].log_file)})"
 
     def _advice(self, name: str) -> str:
-        """Returns a sentence with the command that brings back a member that has exited, or ""."""
+        """Returns sentences with the commands that bring back a member that has exited, or ""."""
         if self._model.members and all(member.name != name for member in self._model.members):
             return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
-        if self._changing.locked() or not any(process.state.is_alive for process in self._processes.values()):
+        if self._changing.locked() or self.has_failed:
             return ""
-        return f". If its data is lost or damaged: miniraft cluster replace {name}"
+        directory = self.cluster.layout.directory
+        start = cluster_command(directory, "start", name)
+        if self._processes[name].was_stopped:
+            return f". Its data is kept. To start it again: {start}"
+        advice = f". Correct the cause that its log names, and run `{start}`"
+        if any(process.state.is_alive for process in self._processes.values()):
+            advice += f". Only if its data is lost or damaged: {cluster_command(directory, 'replace', name)}"
+        return advice
 
     # State -----------------------------------------------------------------------------------
     def record(self, record: Record) -> None:
@@ -327,6 +335,12 @@ class Supervisor:
         """Whether every member has exited on its own."""
         return all(process.state is ProcessState.EXITED for process in self._processes.values())
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether every member has exited, and none was merely stopped and could be started again."""
+        is_any_stopped = any(process.was_stopped for process in self._processes.values())
+        return self.all_exited and not (is_any_stopped and self._can_start)
+
     def _tell_model(self, process: Process) -> None:
         times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
         self._model.process(process.name, process.state_text, process.pid, *times_ms)
@@ -334,6 +348,7 @@ class Supervisor:
     def _check_exits(self) -> None:
         """Checks which processes have exited."""
         if not os.read(self.cluster.forks.ended, 4096):  # closed: the fork server has exited
+            self._can_start = False
             asyncio.get_running_loop().remove_reader(self.cluster.forks.ended)
         self.cluster.poll()
 
@@ -379,11 +394,7 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
 
 def env_command(directory: Path) -> str:
     """Returns the shell line that points a new terminal's etcdctl at the cluster."""
-    # `make cluster` runs .venv/bin/miniraft, which is not on the PATH.
-    started_as = Path(sys.argv[0])
-    is_in_clone = started_as.name == "miniraft" and not started_as.is_absolute()
-    program = shlex.quote(sys.argv[0]) if is_in_clone else "miniraft"
-    return f'eval "$({program} cluster env{_quoted_arguments(directory)})"'
+    return f'eval "$({cluster_command(directory, "env")})"'
 
 
 def _remedy(directory: Path) -> str:
@@ -395,9 +406,3 @@ def _remedy(directory: Path) -> str:
         f"authentication is on. After `{env_command(directory)}`, watch "
         "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
     )
-
-
-def _quoted_arguments(directory: Path) -> str:
-    """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
-    is_default = directory == Path(DEFAULT_DIRECTORY).absolute()
-    return "" if is_default else f" --data-dir {shlex.quote(str(directory))}"

@@ -108,6 +108,7 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
         words = recipe("recovery.md", "miniraft cluster restore").replace("backup.db", "b.db").split()
         output = miniraft(tmp_path, *words[2:]).stdout
         assert "etcdutl-py snapshot restore b.db --name=n3 --data-dir=cluster-data/n3.restored" in output
+        assert "cluster-data/n3\nminiraft cluster start\nn" in output, "the start follows the last `mv`"
         assert "a much higher revision and term" in output
         for number in range(3):
             member = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base + 2 * number}"
@@ -129,7 +130,7 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     in_the_way.unlink()
     assert old_data_dirs(tmp_path) == ["n1.old", "n2.old", "n3.old"]
     assert miniraft(tmp_path, "restore", "b.db").stdout.endswith(
-        "restored; the next start uses the restored data\n"
+        "restored; to start the cluster with the restored data: miniraft cluster\n"
     )
     assert old_data_dirs(tmp_path) == [f"n{number}.old{again}" for number in (1, 2, 3) for again in ("", "2")]
 
@@ -218,6 +219,7 @@ def test_changing_the_size_requires_confirmation(tmp_path):
             terminal.press(b"q")
             assert terminal.finish(PATIENCE_SECONDS) == code
             assert ("Its data is kept in cluster-data for the next start" in terminal.text) is not bool(code)
+            assert ("To start it again: miniraft cluster" in terminal.text) is not bool(code)
         assert (tmp_path / "cluster-data" / "n3").exists() is not bool(code)
 
 
@@ -235,7 +237,8 @@ def test_members_that_cannot_run_end_the_cluster_with_their_reason(tmp_path):
     assert cluster.process.wait(PATIENCE_SECONDS) == 1
     assert any("all members have exited" in line for line in cluster.lines)
     assert any("something else" in line for line in cluster.lines), cluster.lines
-    assert any("delete it: --fresh" in line for line in cluster.lines), cluster.lines
+    assert "start the cluster again: miniraft cluster --data-dir " in cluster.lines[-2]
+    assert "delete it: --fresh" in cluster.lines[-1]
 
 
 def test_a_failed_restart_reports_the_reason(tmp_path):

@@ -5,6 +5,7 @@ import contextlib
 import io
 import os
 import re
+import shlex
 import signal
 import socket
 import sys
@@ -159,6 +160,42 @@ async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(directory
         os.kill(supervisor.cluster.processes["n1"].pid, signal.SIGABRT)
         await eventually(lambda: supervisor.all_exited, "the exit is noticed")
         assert supervisor.source.view().members[0].state == "exited -6"
+        assert supervisor.has_failed
+
+
+async def advice_after(supervisor, name, number):
+    """Sends a signal to a member from outside, and returns what the cluster says of its exit."""
+
+    def said():
+        events = supervisor.source.view().events
+        return [event.text for event in events if event.member == name and event.text.startswith("exited")]
+
+    os.kill(supervisor.cluster.processes[name].pid, number)
+    await eventually(said, "the exit is told")
+    return said()[0]
+
+
+@pytest.mark.real_time
+@async_test
+async def test_members_that_were_stopped_from_outside_are_started_as_advised(directory):
+    async with cluster(directory) as supervisor, control_server(supervisor):
+        await eventually(lambda: all_alive(supervisor), "all alive")
+        crashed = await advice_after(supervisor, "n1", signal.SIGABRT)
+        assert crashed.index("cluster start n1") < crashed.index("cluster replace n1")
+        stopped = [
+            await advice_after(supervisor, "n2", signal.SIGTERM),
+            await advice_after(supervisor, "n3", signal.SIGKILL),
+        ]
+        assert not supervisor.has_failed, "the cluster keeps running, as after `stop all`"
+        for advice in stopped:
+            assert "replace" not in advice
+            words = shlex.split(advice.partition("miniraft cluster ")[2])
+            (directory / words[1]).mkdir()  # a stub stores nothing, and a start without data awaits a leader
+            result = await asyncio.to_thread(CliRunner().invoke, command, words)
+            assert " started: pid " in result.output
+        await eventually(lambda: supervisor.source.view().alive == 2, "both are back")
+        with pytest.raises(ClusterError, match="only has to be started: miniraft cluster start n1"):
+            await supervisor.execute("add", "n1")
 
 
 @pytest.mark.real_time
@@ -300,6 +337,7 @@ async def scenario_fork_server(directory, forks):
 
         os.kill(group, signal.SIGKILL)
         await eventually(lambda: supervisor.all_exited, "n2 has ended")
+        await eventually(lambda: supervisor.has_failed, "nothing can be started any more")
         with pytest.raises(ClusterError, match="restart the cluster"):
             await supervisor.execute("restart", "n2")
 
