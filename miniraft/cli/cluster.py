@@ -212,7 +212,8 @@ class Cluster:
             timed_out or isinstance(error.__context__, ConnectionFailure)
         )
         if unanswered and not self.in_this_thread:
-            found = _diagnose(self._urls, self._options, timed_out=timed_out)
+            was_sent = not isinstance(error.__context__, ConnectionFailure) or error.__context__.sent
+            found = _diagnose(self._urls, self._options, timed_out=timed_out, was_sent=was_sent)
             # A member that still waits for its dead leader does not answer a health check either.
             may_wait = timed_out and any(cause.is_silent for cause in found.causes.values())
             count_seconds = _COUNT_SECONDS if found.lacks_quorum else _QUICK_COUNT_SECONDS
@@ -316,11 +317,11 @@ class UnreachableError(CommandError):
         return (cause.brief, ()) if cause.brief and not others else super().briefly()
 
 
-def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> UnreachableError:
+def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool, was_sent: bool) -> UnreachableError:
     """Probes every endpoint and returns the error with the causes.
 
     `urls` maps each endpoint as the user wrote it to its URL. `timed_out`: the request failed by its timeout,
-    not by an error.
+    not by an error. Without `was_sent`, no connection was ready in time.
     """
     from miniraft.cli.parallel import in_parallel
     from miniraft.client.transport.diagnosis import HEALTHY, Cause, find_cause
@@ -332,17 +333,30 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
         timed_out=timed_out,
         server_name=options.server_name,
     )
-    causes = dict(zip(urls, in_parallel(probe, urls.values()), strict=True))
-    if timed_out:
-        slow = Cause(
-            "no answer in time, although the member reports that it is healthy",
-            Advice(
-                "Raise both ",
-                Setting("--dial-timeout"),
-                " and ",
-                Setting("--command-timeout"),
-                ", or try another member.",
-            ),
-        )
-        causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}
-    return UnreachableError(causes)
+    slow = Cause(
+        "no answer in time, although the member reports that it is healthy",
+        Advice(
+            "Raise both ",
+            Setting("--dial-timeout"),
+            " and ",
+            Setting("--command-timeout"),
+            ", or try another member.",
+        ),
+    )
+    late = Cause(
+        "it did not answer at first, but is healthy now",
+        "The member was still starting, or was held up for a moment. Try again.",
+    )
+
+    def cause_at(url: str) -> Cause:
+        cause = probe(url)
+        if cause is not HEALTHY or not timed_out:
+            return cause
+        if was_sent:
+            return slow
+        # A starting member answers no connection until it is ready, so the first probe may have waited for
+        # that. Only a second one shows whether the timeouts are too short for this member.
+        deadline = time.monotonic() + min(options.connect_timeout_seconds, options["command-timeout"])
+        return late if probe(url) is HEALTHY and time.monotonic() < deadline else slow
+
+    return UnreachableError(dict(zip(urls, in_parallel(cause_at, urls.values()), strict=True)))

@@ -178,7 +178,7 @@ def test_nobody_listens():
     stderr, took_seconds = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
     assert "connection refused" in stderr
     assert address in stderr
-    assert "Start the member" in stderr
+    assert "If the member is still starting, try again in a moment. Otherwise start it" in stderr
     assert took_seconds < PATIENCE_SECONDS / 2, "the command waited for its timeout"
 
 
@@ -447,12 +447,25 @@ def test_a_host_that_drops_everything(monkeypatch):
 
 
 @pytest.mark.real_time
-def test_the_advice_names_the_dial_timeout_if_the_member_is_healthy_afterwards(monkeypatch):
-    monkeypatch.setattr("miniraft.client.transport.diagnosis.find_cause", lambda *_, **__: HEALTHY)
+def test_the_advice_names_the_dial_timeout_if_a_healthy_member_needs_longer_than_that(monkeypatch):
+    def answer_slowly(*_, **__):
+        time.sleep(0.15)
+        return HEALTHY
+
+    monkeypatch.setattr("miniraft.client.transport.diagnosis.find_cause", answer_slowly)
     with listening() as address:
         flags = ("--dial-timeout=100ms", "--command-timeout=1h")
         stderr, _ = failure("--endpoints", address, "get", "k", *flags)
     assert "--dial-timeout" in stderr
+
+
+@pytest.mark.real_time
+def test_a_member_that_answers_at_once_afterwards_was_starting_and_needs_no_longer_timeouts(monkeypatch):
+    monkeypatch.setattr("miniraft.client.transport.diagnosis.find_cause", lambda *_, **__: HEALTHY)
+    with listening() as address:
+        stderr, _ = failure("--endpoints", address, "get", "k", "--dial-timeout=500ms")
+    assert "still starting" in stderr
+    assert "timeout" not in stderr
 
 
 @pytest.mark.real_time

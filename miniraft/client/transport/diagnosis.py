@@ -171,7 +171,12 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
     if isinstance(error, ConnectionRefusedError):
         return Cause(
             f"connection refused: nothing listens on {where}",
-            Advice("Start the member, or give its client URL with ", _ENDPOINTS, "."),
+            Advice(
+                "If the member is still starting, try again in a moment. Otherwise start it, or give its"
+                " client URL with ",
+                _ENDPOINTS,
+                ".",
+            ),
             advises_start=True,
         )
     if isinstance(error, TimeoutError):
