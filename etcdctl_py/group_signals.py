@@ -1,9 +1,9 @@
 """Tells a signal to this process's whole group from one to this process alone. Not for Windows.
 
-Ctrl-C reaches `lock` and its command together, and many programs take a second SIGINT as an order to skip
-their cleanup. But `kill -INT` reaches only `lock`, which must then pass it on. A Python handler does not
-learn who has sent a signal. So another process in the group, the witness, blocks all signals, and is asked
-which are pending.
+Ctrl-C, `timeout` and systemd signal `lock` and its command together, and many programs take a second signal
+as an order to skip their cleanup. But `kill` reaches only `lock`, which must then pass the signal on. A
+Python handler does not learn who has sent a signal. So another process in the group, the listener, blocks all
+signals, and is asked which are pending.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _PROGRAM = "import signal, sys; sys.stdin.read(); print(*map(int, signal.sigpend
 _ANSWER_SECONDS = 0.4  # less than the time between SIGKILL and the end of a lease with the default TTL
 
 
-class Witness:
+class GroupListener:
     """Notices which signals the process group gets. Call `close` at the end."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class Witness:
         return set(map(int, answer.split()))
 
     def close(self) -> None:
-        """Ends the witness."""
+        """Ends the listener."""
         with self.process:
             self.process.kill()
 

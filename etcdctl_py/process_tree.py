@@ -15,20 +15,35 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from miniraft.common.system import IS_LINUX
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_IGNORED_SIGNALS_FIELD = 30  # of /proc/PID/stat, counted from the state; `man proc` calls it sigignore
 _MAX_ROUNDS = 20  # a process of another user cannot be stopped, and may go on starting others
 
 
-def with_descendants(roots: set[int], *, apart_from: frozenset[int] = frozenset()) -> set[int]:
-    """Returns those of these processes that still run, with their children, grandchildren and so on.
+def with_descendants(roots: set[int]) -> set[int]:
+    """Returns those of these processes that still run, with their children, grandchildren and so on."""
+    return set(tree_of(roots))
+
+
+def tree_of(roots: set[int], *, apart_from: frozenset[int] = frozenset()) -> dict[int, int]:
+    """Returns the parent of each process that `with_descendants` finds.
 
     The processes in `apart_from` are left out, with their descendants.
     """
     parents = _parents() if roots else {}
     for process in apart_from:
         parents.pop(process, None)
+    return {process: parents[process] for process in family_of(roots, parents)}
+
+
+def family_of(roots: set[int], parents: Mapping[int, int]) -> set[int]:
+    """Returns those of `roots` that are in `parents`, with their children, grandchildren and so on."""
     found: set[int] = set()
     generation = roots & parents.keys()
     while generation:
@@ -52,6 +67,16 @@ def is_in_our_group(process: int) -> bool:
         return os.getpgid(process) == os.getpgrp()
     except (ProcessLookupError, PermissionError):
         return False
+
+
+def ignored_in_our_group() -> dict[int, set[int]]:
+    """Returns the signals that each process of this one's group ignores. Only Linux tells."""
+    ignored = {}
+    for process in filter(is_in_our_group, _listed_in_proc() if IS_LINUX else ()):
+        with suppress(OSError, IndexError):  # it has just ended
+            mask = int(_status_fields(process)[_IGNORED_SIGNALS_FIELD])
+            ignored[process] = {bit + 1 for bit in range(mask.bit_length()) if mask >> bit & 1}
+    return ignored
 
 
 def reap_children(started: list[subprocess.Popen[bytes]]) -> None:
@@ -88,14 +113,22 @@ def _parents() -> dict[int, int]:
     """Returns the parent of each process, except for zombies, which have ended."""
     if IS_LINUX:  # a container may have no `ps`
         rows = []
-        for name in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 (only the names are needed)
+        for process in _listed_in_proc():
             with suppress(OSError):  # it has just ended
-                after_name = Path("/proc", name, "stat").read_bytes().rpartition(b")")[2]
-                rows.append([name.encode(), *after_name.split()[:2]])
+                rows.append([b"%d" % process, *_status_fields(process)[:2]])
     else:
         words = ["/bin/ps", "-A", "-o", "pid=", "-o", "state=", "-o", "ppid="]
         rows = [line.split() for line in subprocess.check_output(words).splitlines()]
     return {int(row[0]): int(row[2]) for row in rows if len(row) == 3 and not row[1].startswith(b"Z")}
+
+
+def _listed_in_proc() -> list[int]:
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 (only the names)
+
+
+def _status_fields(process: int) -> list[bytes]:
+    """Returns the fields of /proc/PID/stat after the name, which may have spaces. Raises OSError."""
+    return Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()
 
 
 def _guard() -> None:

@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import sys
+import time
 
 import pytest
 
@@ -161,3 +162,61 @@ def test_in_a_terminal_the_command_gets_an_interrupt_exactly_once(etcd, sender, 
         terminal.expect("interrupted")
         os.kill(wrapper, signal.SIGUSR1)
         assert terminal.finish() == 1
+
+
+# Reports each request to stop. Its cleanup ignores further interrupts, and lasts until SIGUSR1.
+CLEANING = """
+import os, signal
+numbers = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1}
+signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+print(os.getpid(), "ready", flush=True)
+while (number := signal.sigwait(numbers)) != signal.SIGUSR1:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    print("got", signal.Signals(number).name, flush=True)
+"""
+QUIET_SECONDS = 0.7  # time enough for `lock` to send a signal too many, or to look at its processes
+
+
+def as_timeout_does(wrapper, number):
+    os.kill(wrapper, number)
+    time.sleep(0.02)  # on a busy machine
+    os.killpg(wrapper, number)
+
+
+@needs_linux("only Linux lets a process adopt orphans")
+@pytest.mark.parametrize(
+    ("launcher", "send", "name"),
+    [
+        ((), os.killpg, "SIGTERM"),
+        ((), as_timeout_does, "SIGHUP"),
+        (("sh", "-c", '"$@"; echo after', "sh"), os.kill, "SIGTERM"),
+        (("sh", "-c", '"$@"; echo after', "sh"), as_timeout_does, "SIGTERM"),
+        (("xargs",), os.killpg, "SIGINT"),
+    ],
+    ids=["program-group", "program-timeout", "shell-kill", "shell-timeout", "xargs-group"],
+)
+def test_a_cleanup_gets_one_signal_and_holds_the_lock(etcd, tmp_path, launcher, send, name):
+    words = ("--endpoints", etcd.endpoint, "lock", tmp_path.name, "--", *launcher)
+    with running(tmp_path, *words, sys.executable, "-c", CLEANING, process_group=0) as run:
+        run.wait_for(b"ready")
+        worker = int(run.out.split()[0])
+        time.sleep(QUIET_SECONDS)
+        send(run.process.pid, signal.Signals[name])
+        run.wait_for(b"got")
+        time.sleep(QUIET_SECONDS)
+        is_held = bool(etcd.client.get_range(prefix(tmp_path.name)))
+        os.kill(worker, signal.SIGUSR1)
+        run.process.wait(PATIENCE_SECONDS)
+    assert (run.out.decode().splitlines()[1:], is_held) == ([f"got {name}"], True)
+
+
+def test_a_daemon_outlives_a_command_that_has_handled_a_signal(etcd, tmp_path):
+    script = f"trap 'echo reloaded' HUP; trap 'exit 0' ALRM; sleep 120 & echo $$ $! working; {LOOP}"
+    with working(tmp_path, etcd.endpoint, script) as (run, _):
+        shell, daemon = map(int, run.out.split()[:2])
+        run.process.send_signal(signal.SIGHUP)
+        run.wait_for(b"reloaded")
+        os.kill(shell, signal.SIGALRM)
+        assert run.process.wait(PATIENCE_SECONDS) == 0
+        assert with_descendants({daemon})
+        os.kill(daemon, signal.SIGKILL)

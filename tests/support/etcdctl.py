@@ -78,12 +78,14 @@ def _run(command, stdin, environment, timeout_seconds):
 class Running:
     """A command in the background, its output in files."""
 
-    def __init__(self, directory, command, stdin=subprocess.DEVNULL, environment=None):
+    def __init__(self, directory, command, stdin=subprocess.DEVNULL, environment=None, process_group=None):
         self._out, self._err = directory / f"out{id(self)}", directory / f"err{id(self)}"
         clean = {key: value for key, value in os.environ.items() if not key.startswith("ETCDCTL_")}
         clean |= _ENVIRONMENT | (environment or {})
         with self._out.open("wb") as out, self._err.open("wb") as err:
-            self.process = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=err, env=clean)
+            self.process = subprocess.Popen(
+                command, stdin=stdin, stdout=out, stderr=err, env=clean, process_group=process_group
+            )
 
     @property
     def out(self):
