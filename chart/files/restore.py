@@ -138,12 +138,21 @@ def check_newest_is_meant(found: list[re.Match[str]], place: str) -> None:
 
 def check_none_is_marked(found: list[re.Match[str]], names: list[str], place: str) -> None:
     """Exits if `miniraft backup` has marked an earlier backup, whose data the newest one may lack."""
-    if marked := [match[0] for match in found[:-1] if f"{match[0]}.keep" in names]:
+    meanings = {
+        ".keep": "the last one before a possible loss",
+        ".unsure.keep": "the next backup could not tell whether the cluster still had its data",
+    }
+    choices = [
+        f"{match[0]} ({meaning})"
+        for match in found[:-1]
+        for ending, meaning in meanings.items()
+        if match[0] + ending in names
+    ]
+    if choices:
         problem = (
-            f"Nothing was restored, because the cluster may have lost data between the backups in {place}. "
-            "Name the backup that you want in restore.file:"
+            f"Nothing was restored, because the newest backup in {place} may lack the data of an earlier "
+            "one. Name the backup that you want in restore.file:"
         )
-        choices = [f"{name} (the last one before a possible loss)" for name in marked]
         sys.exit("\n  ".join([problem, *choices, f"{found[-1][0]} (the newest)"]))
 
 

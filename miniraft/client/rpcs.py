@@ -27,7 +27,7 @@ class Rpc(NamedTuple, Generic[Answer]):
     # Whether the request needs a leader. A member without one then refuses it immediately, and the client
     # retries at another member. Otherwise the request would wait there for seconds.
     needs_leader: bool = True
-    stream_headers: tuple[tuple[str, str], ...] = ()  # sent in addition when a stream is opened
+    headers: tuple[tuple[str, str], ...] = ()  # sent in addition to the usual ones
 
 
 def is_repeatable(rpc: Rpc[Any], request: Any) -> bool:

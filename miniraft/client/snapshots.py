@@ -5,7 +5,10 @@ member that has answered a linearizable read has applied every write that was ac
 So the client reads first, and then asks the same member for the snapshot. A member of miniraft also checks
 this itself, unless a header asks for its data as it is.
 
-A learner, and a member under a CORRUPT alarm, answer no linearizable read. `etcdctl-py` saves them without
+A learner refuses linearizable reads, so that clients go to a voter. A learner of miniraft answers those that
+are sent as `CONFIRMING_RANGE`, whose header etcd ignores.
+
+A learner of etcd, and a member under a CORRUPT alarm, confirm nothing. `etcdctl-py` saves them without
 `--consistency=s`, but with a warning that the snapshot may lack recent writes, and only to a new file. A
 miniraft member still refuses if it is not current.
 """
@@ -26,7 +29,8 @@ if TYPE_CHECKING:
     from miniraft.client.connection import Connection
 
 
-_AS_IT_IS = rpcs.SNAPSHOT._replace(stream_headers=(("miniraft-serializable", "true"),))
+_AS_IT_IS = rpcs.SNAPSHOT._replace(headers=(("miniraft-serializable", "true"),))
+CONFIRMING_RANGE = rpcs.RANGE._replace(headers=(("miniraft-also-on-learner", "true"),))
 
 
 def confirming_read() -> pb.RangeRequest:
@@ -45,7 +49,7 @@ class Snapshot(Responses[Mode, Item]):
         serializable: bool,
         can_read: bool = True,
     ) -> None:
-        """Without `can_read`, as for a learner, only the member's own check applies."""
+        """Without `can_read`, as for a learner of etcd, only the member's own check applies."""
         super().__init__(connection, _AS_IT_IS if serializable else rpcs.SNAPSHOT, pb.SnapshotRequest(), read)
         self._reads_first = can_read and not serializable
 
@@ -62,9 +66,9 @@ class Snapshot(Responses[Mode, Item]):
         self._endpoint = connection.endpoints.current
         await connection.transport.call(
             self._endpoint,
-            rpcs.RANGE.path,
+            CONFIRMING_RANGE.path,
             confirming_read().SerializeToString(),
-            metadata_for(self._token, needs_leader=True),
+            metadata_for(self._token, needs_leader=True) + CONFIRMING_RANGE.headers,
             min(self._retry.attempt_timeout(connection.runtime.now()), connection.left),
         )
         # Another thread or task may switch the client to another endpoint at any time.

@@ -48,10 +48,11 @@ def test_it_takes_the_newest_intact_backup_and_can_be_repeated(tmp_path):
         assert (code, (volume / "data").exists()) == (1, False)
         assert [text for text in (cause, "restore.file", other, name(4, 9)) if text not in output] == []
         (backups / other).unlink()
-    (mark := backups / f"{name(1, 1)}.keep").touch()
-    code, output = restore()
-    assert (code, f"{name(1, 1)} (the last one before a possible loss)" in output) == (1, True)
-    mark.unlink()
+    for ending, meaning in ((".keep", "the last one before a possible loss"), (".unsure.keep", "the next")):
+        (mark := backups / f"{name(1, 1)}{ending}").touch()
+        code, output = restore()
+        assert (code, f"{name(1, 1)} ({meaning}" in output) == (1, True)
+        mark.unlink()
 
     code, output = restore()
     assert (code, f"Restoring {backups / name(3, 5)}" in output) == (0, True), output

@@ -1,5 +1,8 @@
 """A snapshot is confirmed to be current. A member without quorum is copied only where that does no harm."""
 
+import contextlib
+from functools import partial
+
 import pytest
 
 from miniraft.client import Client, UnavailableError
@@ -10,6 +13,7 @@ from tests.support.etcdctl import run_ours, run_real
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -81,15 +85,44 @@ def test_the_client_leaves_a_member_that_is_cut_off():
             assert b"the latest value" in b"".join(client.maintenance.snapshot())
 
 
-def test_a_learner_that_is_current_is_saved(tmp_path):
-    with Processes(tmp_path) as processes:
+@contextlib.contextmanager
+def voter_and_learner(directory):
+    with Processes(directory) as processes:
         voter, learner = processes.new("voter"), processes.new("learner")
         voter.start(initial_cluster(voter))
         addition = pb.MemberAddRequest(peerURLs=[learner.peer_url], isLearner=True)
         voter.call("Cluster/MemberAdd", addition, pb.MemberAddResponse)
         learner.start(initial_cluster(voter, learner), "existing")
         learner.status()
-        voter.call("KV/Put", pb.PutRequest(key=b"key", value=b"the latest value"), pb.PutResponse)
-        done = run_ours("--endpoints", learner.client, "snapshot", "save", str(tmp_path / "learner.db"))
-    assert done.code == 0, done.error_text
-    assert b"the latest value" in (tmp_path / "learner.db").read_bytes()
+        yield voter, learner
+
+
+def test_a_learner_is_saved_like_any_member_while_it_has_a_leader(tmp_path, monkeypatch):
+    file, backups = tmp_path / "latest.db", tmp_path / "backups"
+    with voter_and_learner(tmp_path) as (voter, learner):
+        ours = partial(run_ours, "--endpoints", learner.client)
+        for value in (b"the first value", b"the latest value"):
+            voter.call("KV/Put", pb.PutRequest(key=b"key", value=value), pb.PutResponse)
+            done = ours("snapshot", "save", str(file))
+            assert (done.code, done.error_text, value in file.read_bytes()) == (0, "", True)
+            done = ours("backup", str(backups), "--keep=1")
+            assert (done.code, "Warning" in done.error_text) == (0, False), done.error_text
+        assert [b"the latest value" in backup.read_bytes() for backup in backups.iterdir()] == [True]
+        assert b"the latest value" in ours("snapshot", "save", "-").out
+        with Client(learner.client, timeout=PATIENCE_SECONDS) as client:
+            assert b"the latest value" in b"".join(client.maintenance.snapshot())
+        assert "not supported for learner" in ours("get", "key", "--command-timeout=1s").error_text
+
+        voter.process.kill()
+        voter.process.wait()
+        monkeypatch.setattr("miniraft.cli.snapshots._MAX_CONFIRMATION_SECONDS", 0.3)
+        assert ours("snapshot", "save", str(file)).code == 5
+
+
+def test_the_advice_for_a_learner_changes_no_address(tmp_path):
+    with voter_and_learner(tmp_path) as (voter, learner):
+        ours = partial(run_ours, "--endpoints", voter.client, "--command-timeout=2s")
+        until(lambda: learner.client.encode() in ours("member", "list").out, "the learner's client URL")
+        for words in (("endpoint", "health"), ("defrag",)):
+            said = ours(*words, "--cluster").error_text
+            assert ("until it is promoted" in said, "--" in said) == (True, False), said

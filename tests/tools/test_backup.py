@@ -167,7 +167,8 @@ def test_a_quick_refill_does_not_hide_a_loss(member, tmp_path, is_emptied, compa
         done = back_up(member.endpoint, tmp_path, *flags)
         assert done.code == 0, done.error_text
     assert (f"{precious} is not deleted" in done.error_text) == is_emptied
-    assert names(tmp_path)[:-1] == ([precious, f"{precious}.keep"] if is_emptied else [])
+    mark = precious + (".unsure.keep" if compacts else ".keep")
+    assert names(tmp_path)[:-1] == ([precious, mark] if is_emptied else [])
 
 
 @pytest.mark.parametrize("is_emptied", [False, True])
@@ -194,6 +195,18 @@ def test_a_backup_that_cannot_be_compared_stays(member, tmp_path):
     damaged.write_bytes(damaged.read_bytes()[:5000])
     done = back_up(member.endpoint, tmp_path, "--keep=1")
     assert (done.code, damaged.exists(), "could not be compared" in done.error_text) == (0, True, True)
+    assert "lost" not in done.error_text
+
+
+def test_a_queue_that_is_compacted_between_backups_keeps_only_one_more(member, tmp_path):
+    for night in range(4):
+        member.client.delete(prefix("jobs/"))
+        member.client.put(f"jobs/{night}", "to do")
+        member.client.compact(member.client.put("heartbeat", str(night)).revision)
+        done = back_up(member.endpoint, tmp_path, "--keep=1")
+        assert done.code == 0, done.error_text
+    first, mark, _ = names(tmp_path)
+    assert (mark, "will expire as usual" in done.error_text) == (f"{first}.unsure.keep", True)
 
 
 def test_the_manuals_alert_fires_without_a_recent_backup(member, tmp_path):

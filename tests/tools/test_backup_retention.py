@@ -6,8 +6,17 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniraft.common.judgement import Judgement
 from miniraft.member.start.revision_bump import choose_bump
-from miniraft.tools.backup.retention import Backup, Keep, backups_in, parse_keep, parse_period, prune
+from miniraft.tools.backup.retention import (
+    Backup,
+    Keep,
+    backups_in,
+    mark_for,
+    parse_keep,
+    parse_period,
+    prune,
+)
 
 NEW = Backup(7, datetime(2030, 1, 10, tzinfo=UTC), 100)
 
@@ -22,7 +31,7 @@ def earlier(days, revision=50, cluster_id=7):
 )
 def test_a_backup_stays_by_number_or_by_age(keep, expired_days):
     found = [earlier(2), NEW, earlier(9), earlier(1), earlier(3)]
-    assert prune(found, NEW, parse_keep(keep)) == ([earlier(days) for days in expired_days], [], [])
+    assert prune(found, NEW, parse_keep(keep)) == ([earlier(days) for days in expired_days], [], [], [])
 
 
 def test_the_new_backup_stays_although_the_clock_went_back():
@@ -31,7 +40,7 @@ def test_the_new_backup_stays_although_the_clock_went_back():
 
 def test_backups_of_other_clusters_and_with_later_revisions_stay_and_do_not_count():
     found = [NEW, earlier(1, cluster_id=8), earlier(2, revision=101), earlier(3), earlier(4)]
-    assert prune(found, NEW, Keep(2)) == ([earlier(4)], [earlier(2, revision=101)], [])
+    assert prune(found, NEW, Keep(2)) == ([earlier(4)], [earlier(2, revision=101)], [], [])
 
 
 def bumped(days):
@@ -68,8 +77,39 @@ def test_the_last_backup_before_a_loss_never_expires(revisions, left, keep):
 
 def test_the_first_backup_after_a_loss_expires_once_the_last_before_it_is_gone():
     before, after = earlier(3, 60), earlier(2, 5)
-    assert prune([before, after], NEW, Keep(1)) == ([], [], [before])
-    assert prune([after], NEW, Keep(1)) == ([after], [], [])
+    assert prune([before, after], NEW, Keep(1)) == ([], [], [before], [])
+    assert prune([after], NEW, Keep(1)) == ([after], [], [], [])
+
+
+YES, NO, CANNOT_TELL = Judgement
+
+
+@pytest.mark.parametrize(
+    ("judgements", "left_days"),
+    [
+        ([YES] * 5, [5]),
+        ([CANNOT_TELL] * 5, [0, 5]),
+        ([YES, CANNOT_TELL, YES, CANNOT_TELL, YES], [1, 5]),
+        ([YES, NO, YES, NO, YES], [1, 3, 5]),
+        ([CANNOT_TELL, CANNOT_TELL, NO, CANNOT_TELL, YES], [0, 2, 5]),
+        ([NO, CANNOT_TELL, CANNOT_TELL, YES, YES], [0, 1, 5]),
+    ],
+    ids=["healthy", "a queue", "unreadable twice", "two losses", "a queue with a loss", "a loss, then doubt"],
+)
+def test_each_loss_keeps_a_backup_and_all_doubts_together_keep_one(judgements, left_days):
+    backups = [earlier(-day, 50 + day) for day in range(len(judgements) + 1)]
+    names = [backups[0].name]
+    for previous, new, continues in zip(backups, backups[1:], judgements, strict=False):
+        names += filter(None, [mark_for(previous, continues, names), new.name])
+        for expired in prune(backups_in(names), new, Keep(1), names).expired:
+            names.remove(expired.name)
+    assert backups_in(names) == [backups[day] for day in left_days]
+
+
+def test_only_a_backup_of_this_cluster_that_still_exists_uses_up_the_doubt():
+    deleted, foreign, previous = earlier(3), earlier(2, cluster_id=8), earlier(1)
+    names = [deleted.doubt_name, foreign.name, foreign.doubt_name, previous.name]
+    assert mark_for(previous, CANNOT_TELL, names) == previous.doubt_name
 
 
 @pytest.mark.parametrize("text", ["6m", "7,6m", "1.5m", "+6m", "6M", "6mo", "1y"])
