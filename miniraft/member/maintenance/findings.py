@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.procedures import LINK_TO_DIFFERENT_DATA
 from miniraft.common.tasks import InlineFuture, Signal
 from miniraft.member.maintenance.witnesses import Standing
 from miniraft.storage.store import StoreDamaged
@@ -12,8 +13,6 @@ from miniraft.storage.store import StoreDamaged
 if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.pb.peer_pb2 import HashNotice
-
-PROCEDURE = "docs/operating/monitoring.md#if-no-majority-agrees"
 
 
 class DataDiffers(StoreDamaged):
@@ -33,7 +32,7 @@ class DataDisputed(Exception):
             Cause("data-differs"),
             f"{reason}. This member keeps its data, because those members may have copied each other",
             Fix(". "),
-            f"Decide whose data is right: see {PROCEDURE}",
+            LINK_TO_DIFFERENT_DATA,
         )
         super().__init__(self.advice)
 

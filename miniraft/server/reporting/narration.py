@@ -9,7 +9,7 @@ import errno
 from typing import TYPE_CHECKING, Any
 
 from miniraft.common.advice import DISARM, Advice, Cause, Fix, OperatorTask, Setting, long_command
-from miniraft.common.procedures import FORCE_THIS
+from miniraft.common.procedures import FORCE_THIS, LINK_TO_DIFFERENT_DATA
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
@@ -255,8 +255,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             Cause("data-differs"),
             "alarm CORRUPT: the members' data differ and no majority agrees, so all writes are rejected",
             Fix(". "),
-            "Start the members that are down: once a majority agrees, the others copy its data, and the "
-            "alarm ends. If all members are running, see docs/operating/monitoring.md#if-no-majority-agrees",
+            LINK_TO_DIFFERENT_DATA,
         )
     elif note.alarm.type == CORRUPT:
         message = Advice(
@@ -264,9 +263,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             f"alarm CORRUPT: the data of {member} differs from the other members', so all writes are "
             "rejected",
             Fix(". "),
-            f"Take a snapshot of a healthy member (etcdctl snapshot save). Stop {member}, remove "
-            f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
-            f"keyspace. Then run {DISARM}",
+            LINK_TO_DIFFERENT_DATA,
         )
     return LogEvent("error", message, {"fallback_cause": "alarm", **fields})
 

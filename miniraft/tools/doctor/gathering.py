@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from http import HTTPStatus
+from itertools import compress
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from miniraft.cli.parallel import in_parallel
@@ -49,6 +50,10 @@ _HASH_TIMEOUT_SECONDS = 300.0
 _POLL_SECONDS = 0.25
 _MANY_EXPIRIES = 100  # between the two readings; only then is the list of all leases worth its cost
 _SAMPLED_LEASES = 20
+_BALANCER_QUESTIONS = 12  # even a random choice among three members rarely repeats itself so often
+_ANOTHER_MEMBER = (
+    "another member answers at its address. If that is a proxy, give the members' own URLs in --endpoints"
+)
 
 
 class Tls(NamedTuple):
@@ -174,10 +179,39 @@ class _Gatherer:
             self._facts.unchecked.append(Unchecked("The other members", why))
 
     def _ask_other_members(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        found = {answer.header.member_id for answer in answers.values() if not isinstance(answer, EtcdError)}
+        """Asks at their own client URLs those members that no endpoint reliably leads to."""
+        statuses = {url: answer for url, answer in answers.items() if not isinstance(answer, EtcdError)}
+        is_balancer = self._each(lambda url: self._is_balancer(url, statuses[url]), list(statuses))
+        balancers = list(compress(statuses, is_balancer))
+        found = {status.header.member_id for url, status in statuses.items() if url not in balancers}
         missing = [member for member in self._facts.members if member.ID not in found]
-        urls = [url for member in missing for url in _urls(member.clientURLs) if url not in answers]
-        answers.update(zip(urls, self._each(self._status, urls), strict=True))
+        owners = {
+            url: member.ID for member in missing for url in _urls(member.clientURLs) if url not in answers
+        }
+        behind_balancers = {statuses[url].header.member_id for url in balancers}
+        for url, answer in zip(owners, self._each(self._status, list(owners)), strict=True):
+            # A member that has answered through a balancer is not down, even if this machine cannot reach it.
+            if isinstance(answer, EtcdError) and owners[url] in behind_balancers:
+                continue
+            answers[url] = answer
+        for url in balancers:  # a member is examined at the first URL at which it has answered
+            answers[url] = answers.pop(url)
+
+    def _is_balancer(self, url: str, first: pb.StatusResponse) -> bool:
+        """Whether different members answer at an endpoint, as behind a proxy that balances each request.
+
+        An unlisted URL alone does not show that. It may be a forwarded port, and the only way to its member.
+        """
+        members = self._facts.members
+        if len(members) < 2 or any(url in _urls(member.clientURLs) for member in members):
+            return False
+        for _ in range(_BALANCER_QUESTIONS):
+            status = self._status(url)
+            if isinstance(status, EtcdError):
+                return False
+            if status.header.member_id != first.header.member_id:
+                return True
+        return False
 
     def _first_look(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
         """Sorts the answers into answering members and failures, and reads their metrics."""
@@ -316,7 +350,7 @@ class _Gatherer:
     def _refresh(self, member: Answering) -> bool:
         status = self._status(member.url)
         if isinstance(status, EtcdError) or status.header.member_id != member.id:
-            why = str(status) if isinstance(status, EtcdError) else "another member answers at its address"
+            why = str(status) if isinstance(status, EtcdError) else _ANOTHER_MEMBER
             self._facts.unchecked.append(Unchecked(f"{member.name}, at the second reading", why))
             return False
         member.last = member.last._replace(status=status)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniraft.common.procedures import LINK_TO_DIFFERENT_DATA
 from miniraft.member.effects import (
     AlarmChanged,
     CompactionDue,
@@ -80,12 +81,12 @@ def test_an_alarm_is_logged_with_the_steps_to_clear_it():
     ]
     positions = [message.index(step) for step in steps]
     assert positions == sorted(positions)
-    level, message = log_line(AlarmChanged(Alarm(0xBEEF, CORRUPT), is_raised=True))
-    assert level == "error"
-    assert f"Stop n{0xBEEF}, remove member/snap/db" in message
-    _, message = log_line(AlarmChanged(Alarm(0, CORRUPT), is_raised=True))
-    assert "no majority agrees" in message
-    assert "remove" not in message, "it is not known which member is right"
+    for member_id, seen in ((0xBEEF, f"the data of n{0xBEEF} differs"), (0, "no majority agrees")):
+        level, message = log_line(AlarmChanged(Alarm(member_id, CORRUPT), is_raised=True))
+        assert (level, seen in message) == ("error", True)
+        assert message.endswith(f"all writes are rejected. {LINK_TO_DIFFERENT_DATA}"), (
+            "it has no advice of its own"
+        )
     assert log_line(AlarmChanged(Alarm(2, NOSPACE), is_raised=False)) == (
         "info",
         "alarm NOSPACE of n2 disarmed",

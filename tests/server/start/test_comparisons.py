@@ -2,10 +2,15 @@
 
 import asyncio
 import json
+import os
+import shlex
 import shutil
+import subprocess
+import sys
 import time
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
@@ -30,7 +35,9 @@ from miniraft.server.config.values import DEFAULT_FEATURES
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.start.run import ReplaceKeyspace, RunningServer, StartError
 from miniraft.storage.store import Bucket
+from tests.documentation.pages import procedure
 from tests.support.damage import corrupt_revision
+from tests.support.etcdctl import Running
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
@@ -231,6 +238,38 @@ def restart_with_wrong_values(members, words):
     start_all(members)
 
 
+def compare_as_in_the_manual(first, second, directory):
+    """Pastes the commands that compare two members, and returns what the last one prints."""
+    enter, copy, save, serve, list_keys, compare = procedure("monitoring.md", "If no majority agrees")
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+
+    def paste(line):
+        return subprocess.run(
+            ["bash", "-c", line], cwd=directory, env=environment, capture_output=True, text=True
+        )
+
+    directory /= "a directory"
+    directory.mkdir()
+    directory = Path(paste(enter).stdout.strip())
+    for name, member in (("n1", first), ("n2", second)):
+        if member.process.poll() is None:
+            retry_until(partial(member.keys, serializable=True), member.log)
+            line = save.replace("https://10.0.0.2:2379", member.client).replace("n2.db", f"{name}.db")
+        else:
+            line = copy.replace("n1.db", f"{name}.db").replace("/var/lib/etcd", shlex.quote(str(member.data)))
+        assert (done := paste(line)).returncode == 0, done.stderr
+        assert paste(list_keys.replace("n1", name)).returncode != 0, "nothing is served yet"
+        assert not (directory / f"{name}.txt").exists()
+        script = f"cd {shlex.quote(str(directory))} && exec {serve.replace('n1', name)}"
+        opened = Running(directory, ["bash", "-c", script], environment=environment)
+        try:
+            opened.wait_for(b"Serving read-only")
+            assert (done := paste(list_keys.replace("n1", name))).returncode == 0, done.stderr
+        finally:
+            opened.interrupt()
+    return paste(compare).stdout
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("words", [(b"wrong", b"wrong"), (b"wrong", b"other")], ids=["stopped", "alarm"])
 def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path, words):
@@ -244,6 +283,9 @@ def test_the_manuals_procedure_keeps_the_data_of_the_only_right_member(tmp_path,
             assert b"the right value" in (right.data / "member/snap/db.differing").read_bytes()
         else:
             retry_until(lambda: alarms(right), right.log)
+        assert compare_as_in_the_manual(right, wrong[0], tmp_path).endswith(
+            " k\n-the right value\n+the wrong value\n"
+        )
 
         for member in wrong:
             stop(member)

@@ -415,7 +415,7 @@ def test_compaction_off(single, monkeypatch):
 
 
 @follows("hashes-differ", "alarm-corrupt")
-def test_hashes_that_differ_and_their_alarm(three):
+def test_hashes_that_differ_and_their_alarm(three, tmp_path):
     three.client.put("account", "balance: 100")
     three.client.put("later", "write")
     odd = three.by_role()[-1]
@@ -425,15 +425,21 @@ def test_hashes_that_differ_and_their_alarm(three):
     change_stored_value(odd, b"balance: 100", b"balance: 999")
     three.restart(odd)
     assert three.examine("--hashes=false")["findings"] == {}
-    assert f"replace {odd.name}" in three.wait_for("hashes-differ")["hashes-differ"]["advice"]
+    differing = three.wait_for("hashes-differ")["hashes-differ"]
+    assert odd.name in [line.partition(":")[0] for line in differing["evidence"]]
+    assert ("#if-no-majority-agrees" in differing["advice"], differing["commands"]) == (True, [])
 
     three.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=odd_id, alarm="CORRUPT"))
     found = three.wait_for("hashes-differ", "alarm-corrupt")
     assert not found["alarm-corrupt"]["commands"], "the member would serve its data again"
-    assert three.give_up(found["hashes-differ"]) is None, "it still answers"
+    # As the procedure says: save the member, decide, and replace it.
+    saved = run_ours(
+        f"--endpoints={odd.url}", "snapshot", "save", "--consistency=s", str(tmp_path / "odd.db")
+    )
+    assert saved.code == 0, saved.error_text
     odd.kill()
-    three.wait_for("unreachable", "no-spare", "alarm-corrupt")
-    printed = three.follow(three.give_up(found["hashes-differ"]))
+    found = three.wait_for("unreachable", "no-spare", "alarm-corrupt")
+    printed = three.follow(three.give_up(found["unreachable"]))
     others = [member.url for member in three.members if member is not odd]
     three.follow(three.wait_for("alarm-corrupt", "never-started", at=others)["alarm-corrupt"])
     three.join(odd, printed)

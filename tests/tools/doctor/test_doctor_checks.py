@@ -427,13 +427,31 @@ def test_a_comparison_that_was_asked_for_must_cover_all_voters(last, verdict):
     assert judge(facts).is_healthy is verdict
 
 
-def test_a_copy_does_not_outvote_a_member():
-    facts = cluster(member(2, now="miniraft_keyspace_replaced_time_seconds 5\n"))
-    for hashed, value in zip(facts.answering, (1, 1, 2), strict=True):
-        hashed.hash = Hash(100, 0, value)
-    (finding,) = judge(facts).findings
-    assert "n2 got another member's data" in finding.advice
-    assert ["snapshot save" in line for line in finding.commands] == [True] * 3
+@pytest.mark.parametrize("container", [None, Deployment.COMPOSE, Deployment.STATEFULSET])
+@pytest.mark.parametrize("errors", [[], ["alarm:CORRUPT "], ["memberID:3 alarm:CORRUPT "]])
+@pytest.mark.parametrize(
+    ("values", "agreeing"),
+    [
+        ((1, 1, 1), []),
+        ((1, 1, 2), ["n1 and n2", "n3"]),
+        ((1, 2, 1), ["n1 and n3", "n2"]),
+        ((1, 2, 3), ["n1", "n2", "n3"]),
+        ((1, 2, None), ["n1", "n2"]),
+        ((1, 1, 1, 1, 2), ["n1, n2, n3 and n4", "n5"]),
+    ],
+)
+def test_doctor_shows_who_agrees_and_never_whose_data_to_give_up(values, agreeing, errors, container):
+    members = [member(number, now=HEALING, errors=errors) for number in range(1, len(values) + 1)]
+    facts = cluster(*members, count=len(values), container=container)
+    for hashed, value in zip(facts.answering, values, strict=True):
+        hashed.hash = value and Hash(100, 0, value)
+    findings = judge(facts).findings
+    evidence = [line for finding in findings if finding.name == "hashes-differ" for line in finding.evidence]
+    assert [line.partition(":")[0] for line in evidence] == agreeing
+    assert len(findings) == bool(agreeing) + bool(errors)
+    for finding in findings if agreeing else ():
+        assert "monitoring.md#if-no-majority-agrees" in finding.advice
+        assert (finding.commands, re.findall(r"\bn\d", finding.advice)) == ((), [])
 
 
 @pytest.mark.parametrize("revision", [99, 100])
@@ -550,13 +568,6 @@ def test_a_container_that_refuses_a_certificate_gets_the_advice_for_that(contain
     assert advice["unreachable"] == refused.advice
 
 
-def test_a_pod_need_not_be_stopped_to_be_replaced():
-    members = [member(n, now=HEALING, revision=100 - n // 3) for n in (1, 2, 3)]
-    (finding,) = judge(cluster(*members, container=Deployment.STATEFULSET)).findings
-    assert (finding.name, finding.commands) == ("hashes-differ", ())
-    assert "replace n3: see docs/operating/recovery.md" in finding.advice
-
-
 def test_an_upgrade_names_its_prerequisites():
     assert "needs 3.5.32" in judge(cluster(member(2, version="3.5.16"))).findings[0].advice
 
@@ -568,7 +579,7 @@ def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
         finding.advice for finding in judge(facts, lambda command: f"{command} --user=ann").findings
     )
     quoted = re.findall("`(.*?)`", advice)
-    assert len(quoted) == 4
+    assert len(quoted) == 3
     assert all(
         "--endpoints=http://n2:2379,http://n1:2379" in command and "--user=ann" in command
         for command in quoted
@@ -583,15 +594,12 @@ def test_hashes_are_compared_only_where_they_must_be_equal():
     assert judge(facts).unchecked
     facts.answering[1].hash = Hash(9, 1, 6)
     (finding,) = judge(facts).findings
-    assert finding.name == "hashes-differ"
-    assert [line.split()[2:4] for line in finding.commands] == [["snapshot", "save"]] * 2, (
-        "either may be right"
-    )
+    assert finding.evidence == ("n1: hash 7 at revision 9", "n2: hash 6 at revision 9")
 
 
 def test_a_member_that_has_missed_a_write_is_found_without_hashes():
     (finding,) = judge(cluster(member(3, revision=99))).findings
-    assert finding.commands == ("miniraft doctor --endpoints=http://n2:2379,http://n1:2379 --lost=n3",)
+    assert finding.evidence == ("n1 and n2: revision 100 at entry 50", "n3: revision 99 at entry 50")
     applying = [member(number, revision=100 + number, raftIndex=51) for number in (1, 2, 3)]
     assert "hashes-differ" not in found(cluster(*applying))
 

@@ -352,9 +352,9 @@ def a_member_has_other_data(patient, heals):
     patient.restart(odd)
     patient.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=odd_id, alarm="CORRUPT"))
     found = patient.wait_for("hashes-differ", "alarm-corrupt")["hashes-differ"]
-    told(found, "If you give up its data, stop it.")
-    odd.kill()
-    patient.wait_for("unreachable", "no-spare", "alarm-corrupt")
+    told(found, "monitoring.md#if-no-majority-agrees")
+    odd.kill()  # the operator has decided that its data is wrong
+    found = patient.wait_for("unreachable", "no-spare", "alarm-corrupt")["unreachable"]
     replace(patient, heals, odd, found)
     patient.follow(patient.wait_for("alarm-corrupt")["alarm-corrupt"])
     patient.wait_for()

@@ -1,23 +1,24 @@
-"""Checks of the database: its size and quota, its history, and whether all members have the same data."""
+"""Checks of the database: its size and quota, its history, and whether all members have the same data.
+
+The rule for members with different data: doctor shows which of them agree, and links to the one procedure. It
+never says whose data to give up, because it cannot know which members are copies of each other.
+"""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
 from itertools import combinations
 from typing import TYPE_CHECKING
 
 from miniraft.cli.command_lines import LONG_TIMEOUT
 from miniraft.common.gotext import humanize_bytes
-from miniraft.common.procedures import REPLACE_RECIPE
+from miniraft.common.procedures import LINK_TO_DIFFERENT_DATA
 from miniraft.tools.doctor.checks.common import (
     DAY_SECONDS,
-    can_stop_members,
     check,
     check_also_of_backups,
     duration,
     listed,
-    quorum_recipe,
     setting,
 )
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
@@ -243,11 +244,8 @@ def hashes(facts: Facts) -> Results:
         yield Unchecked("Whether all members have the same data", why)
     for (revision, *_), values in groups.items():
         if len(set(values.values())) > 1:
-            evidence = [
-                f"{facts.name_of(member_id)}: hash {value} at revision {revision}"
-                for member_id, value in values.items()
-            ]
-            yield _different_data(facts, values, evidence)
+            said = {member_id: f"hash {value} at revision {revision}" for member_id, value in values.items()}
+            yield _different_data(facts, said)
             return
     # Equal hashes at the lowest revision do not show that a member has missed the last writes.
     idle = list(filter(_is_idle, facts.answering))
@@ -255,11 +253,10 @@ def hashes(facts: Facts) -> Results:
         index = hashed.status.raftAppliedIndex
         if index == other.status.raftAppliedIndex and _position(hashed.status) != _position(other.status):
             same = [member for member in idle if member.status.raftAppliedIndex == index]
-            values = {member.id: member.status.header.revision for member in same}
-            evidence = [
-                f"{facts.name_of(key)}: revision {value} at entry {index}" for key, value in values.items()
-            ]
-            yield _different_data(facts, values, evidence)
+            said = {
+                member.id: f"revision {member.status.header.revision} at entry {index}" for member in same
+            }
+            yield _different_data(facts, said)
             return
 
 
@@ -277,42 +274,18 @@ def _position(status: pb.StatusResponse) -> tuple[int, int]:
     return status.raftAppliedIndex, status.header.revision
 
 
-def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -> Finding[Command]:
-    ((usual, count),) = Counter(values.values()).most_common(1)
-    keeping = "stop the others, and run doctor with their names in --lost"
-    if not can_stop_members(facts):
-        keeping = f"follow {quorum_recipe(facts)}"
-    comparing = (
-        "Save a snapshot of each, and compare them with 'miniraft open'. To keep only one member's data,"
-        f" {keeping}."
+def _different_data(facts: Facts, said: dict[int, str]) -> Finding[Command]:
+    """Returns the finding for members that have `said` different things, by member ID."""
+    agreeing: dict[str, list[str]] = {}
+    for member_id, answer in said.items():
+        agreeing.setdefault(answer, []).append(facts.name_of(member_id))
+    return Finding(
+        "hashes-differ",
+        True,
+        "The members have different data, so what a client reads depends on whom it asks.",
+        tuple(f"{listed(names)}: {answer}" for answer, names in agreeing.items()),
+        f"Members that agree may be copies of each other, and equally wrong. {LINK_TO_DIFFERENT_DATA}.",
     )
-    advice = f"No majority agrees. {comparing}"
-    commands = tuple(
-        Command(("snapshot", "save", f"member-{member.id:x}.db"), (member.url,))
-        for member in facts.answering
-        if member.id in values
-    )
-    is_majority = bool(facts.voters) and 2 * count > len(facts.voters)
-    copies = [
-        member.name
-        for member in facts.answering
-        if values.get(member.id) == usual and member.metrics.value("miniraft_keyspace_replaced_time_seconds")
-    ]
-    if is_majority and 2 * (count - len(copies)) <= len(facts.voters):
-        doubt = f"A majority agrees, but that proves nothing: {listed(copies)} got another member's data."
-        advice = f"{doubt} {comparing}"
-    elif is_majority:
-        odd = next(member_id for member_id, value in values.items() if value != usual)
-        name = facts.name_of(odd)
-        advice = f"A majority agrees, and {name} differs. If you give up its data,"
-        if can_stop_members(facts):
-            advice += f" stop it. This command then shows how to replace {name}:"
-            commands = facts.command("doctor", f"--lost={name}", without=odd)
-        else:
-            advice += f" replace {name}: see {REPLACE_RECIPE}."
-            commands = ()
-    sentence = "The members have different data, so what a client reads depends on whom it asks."
-    return Finding("hashes-differ", True, sentence, tuple(evidence), advice, commands)
 
 
 @check
@@ -323,7 +296,7 @@ def corruption(facts: Facts) -> Results:
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({member.hash for member in facts.answering}) == 1 and facts.answering[0].hash is not None
     agree = agree and not any(hashes(facts))  # equal hashes do not show that one has missed the last writes
-    advice = "Disarm the alarm only once the members agree: " + facts.quoted("doctor", "--hashes") + "."
+    advice = f"Do not disarm the alarm yet. {LINK_TO_DIFFERENT_DATA}."
     commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
         advice = (
