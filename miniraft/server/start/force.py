@@ -50,7 +50,7 @@ def decide_force(root: Path, *, has_flag: bool, accepts_file: bool) -> Force:
         log.event(
             "warn",
             "--force-new-cluster is ignored, because it has already forced this cluster",
-            cause="doubtful-setting",
+            cause="force-ignored",
             fix=f"remove the flag. To force the cluster again on purpose, stop this member, delete {used}, "
             "and start it with the flag",
         )

@@ -101,6 +101,39 @@ def test_causes_are_separated_from_consequences_and_noise(lines, expected):
     assert problems(lines) == expected
 
 
+OWN_START = line("starting", "info", 0, "server/a.py:1", miniraft_version="1.0.0", name="n1")
+
+
+def waiting(cause, peer="a" * 16):
+    return own(cause, "waiting to learn whether n2 is running", peer=f"n2 ({peer})")
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ([], []),
+        ([waiting("unknown-ca"), READY], []),
+        ([waiting("unknown-ca"), CONNECTED], []),
+        ([waiting("unknown-ca"), STOP, OWN_START], []),
+        ([own("unknown-ca", "rejected connection")], []),
+        ([own("slow-disk", took_seconds=1.2)], []),
+        ([own("force-ignored"), READY], []),
+        ([waiting("unknown-ca")], ["unknown-ca"]),
+        ([waiting("certificate-name"), routine(HOUR)], ["certificate-name"]),
+        ([waiting("unknown-ca"), waiting("tls-scheme")], ["tls-scheme"]),
+        ([waiting("unknown-ca"), waiting("tls-scheme", "b" * 16)], ["unknown-ca", "tls-scheme"]),
+        ([own("force-ignored"), own("no-quorum", at=HOUR)], ["force-ignored"]),
+    ],
+)
+def test_if_a_log_ends_during_a_start_the_cause_of_the_wait_is_the_problem(lines, expected):
+    assert problems([OWN_START, *lines]) == expected
+
+
+def test_a_member_that_has_exited_in_a_dispute_leads_to_the_procedure():
+    (finding,) = findings([OWN_START, own("data-differs", level="fatal")])
+    assert "monitoring.md#if-no-majority-agrees" in finding["advice"]
+
+
 def verdicts(lines):
     """Returns each finding's name and how its sentence begins: a problem is stated as a fact."""
     found = report(lines)

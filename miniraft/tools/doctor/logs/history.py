@@ -26,7 +26,7 @@ _VERSION = re.compile(
     r"etcd(?:.version\W{1,6}|-release-|/server/v3@v)(3\.[0-9]{1,2}\.[0-9]{1,3})", re.IGNORECASE
 )
 _PEER = re.compile(
-    r"(?:peer-id|(?<!local-)member-id|peer|dial|of member|peer\W{1,6}member (?:\S{1,80} \()?)"
+    r"(?:peer-id|(?<!local-)member-id|peer|dial|of member|peer\W{1,6}(?:member )?(?:\S{1,80} \()?)"
     r"\W{0,6}([0-9a-f]{12,16})\b"
     # miniraft's short lines for a terminal have only the name.
     r"|(?:WARN|INFO) +(?:(?:connected|lost connection|cannot connect) to|removed(?: learner)?) ([\w.-]{1,80})"
@@ -85,6 +85,11 @@ class Member:
         self._unread = ""  # the latest routine line; reading the time of each would be slow
         self._returned_seconds: dict[str, int] = {}  # by peer
 
+    @property
+    def is_starting(self) -> bool:
+        """Whether the log shows a start that has neither served nor failed so far."""
+        return self._start is not None and self.ready_run < self.run and not self._fatal
+
     def add_routine(self, kind: LineKind, text: str) -> None:
         """Records a line that reports no problem or event. It only advances the clock."""
         self.has_info_lines |= kind.is_info
@@ -122,7 +127,7 @@ class Member:
     def finish(self) -> None:
         """Completes the summary at the end of the log: notes a last start that neither served nor failed."""
         self._read_time("")
-        if self._start and self.ready_run < self.run and not self._fatal:
+        if self._start and self.is_starting:
             sighting = self._note(_INCOMPLETE, self._start)
             sighting.since_seconds = self.started_seconds
 

@@ -8,6 +8,9 @@ With a threshold of 10 lines in 5 minutes, over at least 20 s:
     the same, and then an hour of other lines     OVER
     50 lines in its last 2 seconds                UNKNOWN: it may be a burst
 
+If a log of miniraft ends during a start, the cause that the member has logged for its wait HOLDS, however
+rarely and however long ago it was logged.
+
 A sighting sums up the lines with one message (`history.py`). A line that shows the end of a problem, such as
 "peer became active", has already removed its sighting.
 """
@@ -20,7 +23,7 @@ from typing import TYPE_CHECKING
 from miniraft.tools.doctor.logs.history import RECENT_SECONDS, SHORT_RUN_SECONDS
 
 if TYPE_CHECKING:
-    from miniraft.tools.doctor.logs.history import Member, Sighting
+    from miniraft.tools.doctor.logs.history import Line, Member, Sighting
 
 _CRASH_LOOP_SECONDS = 86_400  # two crashes within this time before the end: one may be a reboot
 
@@ -45,7 +48,11 @@ def judge(member: Member) -> list[tuple[Sighting, Verdict]]:
     One recent line is enough for the cause of something that holds: etcd logs "bad certificate" ten times a
     second, and why it is bad only when it probes the peer.
     """
-    judged = [(sighting, _judge_alone(sighting, member)) for sighting in member.sightings.values()]
+    waits = _causes_of_wait(member)
+    judged = [
+        (sighting, Verdict.HOLDS if sighting.line in waits else _judge_alone(sighting, member))
+        for sighting in member.sightings.values()
+    ]
     holding = [sighting for sighting, verdict in judged if verdict is Verdict.HOLDS]
     cause_names = {name for sighting in holding for name in sighting.message.caused_by}
 
@@ -61,9 +68,34 @@ def judge(member: Member) -> list[tuple[Sighting, Verdict]]:
     return [(sighting, Verdict.HOLDS if is_cause(sighting) else verdict) for sighting, verdict in judged]
 
 
+def _causes_of_wait(member: Member) -> set[Line]:
+    """Returns the lines in which a member of miniraft has said why its last start does not end.
+
+    Of the reasons why it cannot ask a peer, only the latest counts. etcd repeats its reasons, also harmless
+    ones, so their rate is the better evidence.
+    """
+    if not (member.is_miniraft and member.is_starting):
+        return set()
+    lines: set[Line] = set()
+    by_peer: dict[str, Line] = {}
+    for (message, peer), sighting in sorted(member.sightings.items(), key=lambda item: item[1].line.number):
+        is_beside_the_point = message.is_incidental or message.is_event or _is_rejection(sighting)
+        if sighting.run < member.run or is_beside_the_point:
+            continue
+        if message.ends_with_peer:
+            by_peer[peer] = sighting.line
+        elif message.min_count == 1 and not message.is_symptom:
+            lines.add(sighting.line)
+    return lines | set(by_peer.values())
+
+
 def _is_one_rejection(sighting: Sighting) -> bool:
     """Whether a single incoming handshake has failed, which any mistyped command causes."""
-    return sighting.count == 1 and "rejected connection" in sighting.line.text
+    return sighting.count == 1 and _is_rejection(sighting)
+
+
+def _is_rejection(sighting: Sighting) -> bool:
+    return "rejected connection" in sighting.line.text
 
 
 def _judge_alone(sighting: Sighting, member: Member) -> Verdict:
