@@ -214,3 +214,13 @@ def test_a_member_whose_data_differs_replaces_it_and_forgets_the_old(processes, 
         return "ready to serve" in later and count.exists() and count.read_text()
 
     assert until(count_after_replacement, odd.log) == "1 in memory"
+
+
+@shows("force-ignored")
+def test_a_flag_that_has_already_forced_the_cluster(processes, causes):
+    member = processes.new("m1")
+    for flags in ((), ("--force-new-cluster",), ("--force-new-cluster",)):
+        serving([member], *flags)
+        member.process.terminate()
+        member.process.wait(PATIENCE_SECONDS)
+    wait_for(causes, member)
