@@ -11,7 +11,7 @@ from contextlib import closing
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.procedures import LINK_TO_RESCUE, REPLACE_THIS
+from miniraft.common.procedures import LINK_TO_RESCUE, REPLACE_THIS, mixed_histories
 from miniraft.common.progress import OnProgress, no_progress
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectoryError, new_directory, remove_undecided
@@ -74,6 +74,9 @@ def migrate_in_place(
             size_bytes = _write(directory, conversion, keyspace, importing)
             check_quota(root, conversion, size_bytes, quota_bytes)
     except (BoltError, UnusableError) as error:
+        if isinstance(error, UnusableError) and (hidden := layout.hidden_log(root, log_directory)):
+            mixed = mixed_histories(f"{error}, and {hidden} holds another log than --wal-dir")
+            raise MigrationError(f"cannot migrate etcd's data in {root}, because " + mixed) from error
         raise MigrationError(
             f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "
             "are a majority, start those, then " + REPLACE_THIS + ". Without a majority, " + LINK_TO_RESCUE

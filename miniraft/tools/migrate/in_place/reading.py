@@ -70,20 +70,17 @@ def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[E
             keyspace = opened.enter_context(closing(BoltContents(received)))
         snap_file = decoded.get((log.snapshot.index, log.snapshot.term))
         index, stored = applied_index(keyspace), _stored_membership(keyspace)
-        _check_same_history(root, wal, log, keyspace)
+        _check_same_history(root, log, keyspace)
         yield EtcdMember(log, snap_file, index, stored, _is_3_6_or_later(keyspace)), keyspace
 
 
-def _check_same_history(root: Path, wal: Path, log: EtcdLog, keyspace: Contents) -> None:
+def _check_same_history(root: Path, log: EtcdLog, keyspace: Contents) -> None:
     """Raises MigrationError if a keyspace that etcdutl has restored was copied beside an old log.
 
     Such a keyspace claims to have applied only the first entries, which add the members. The log of a
     restored directory begins after those. If the log has them, they cannot have written any key.
     """
     index = applied_index(keyspace)
-    if not log.snapshot.index <= index <= log.last_index and (hidden := layout.hidden_log(root, wal)):
-        evidence = f"the keyspace does not fit the log in --wal-dir={wal}, and there is another in {hidden}"
-        raise MigrationError(f"cannot migrate etcd's data in {root}, because " + mixed_histories(evidence))
     if log.snapshot.index or index > log.last_index:
         return
     has_applied_writes = any(entry.kind != EntryKind.CONFIG_CHANGE for entry in log.between(0, index))

@@ -231,17 +231,17 @@ def test_a_restored_keyspace_beside_etcds_old_log_is_refused(member, version, tm
 
 @pytest.mark.programs
 def test_a_restore_without_the_wal_dir_is_not_taken_for_damage(member, tmp_path):
-    flags = ("--wal-dir", str(tmp_path / "wal"), "--snapshot-count=5")
-    call = etcd(member, "3.5", *flags)
-    for number in range(20):
-        call.put(b"%d" % number)
+    wal = tmp_path / "wal"
+    call = etcd(member, "3.5", "--wal-dir", str(wal), "--snapshot-count=5")
     real("etcdctl", "--endpoints", member.client, "snapshot", "save", tmp_path / "backup.db")
+    for _ in range(75):  # more than one segment
+        call.put(b"key", bytes(1 << 20))
     member.kill()
-    old = member.data.rename(tmp_path / "old")
+    member.data.rename(tmp_path / "old")
     real("etcdutl", "snapshot", "restore", tmp_path / "backup.db", "--data-dir", member.data)
-    assert any((old / "member" / "snap").glob("*.snap")), "the old log no longer begins with its first entry"
-    for wal in (tmp_path / "wal", tmp_path / "empty"):
-        miniraft(member, "--wal-dir", str(wal))
+    min(wal.glob("*.wal")).unlink()  # as etcd does after a while
+    for wal_dir in (wal, tmp_path / "empty"):
+        miniraft(member, "--wal-dir", str(wal_dir))
         assert f"{member.data}/member/wal" in refusal(member)
 
 
