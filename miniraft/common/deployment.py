@@ -100,8 +100,8 @@ def under_compose(lost: Sequence[str], survivor: str = "") -> Commands:
 def compose_up(names: Sequence[str], *flags: str) -> str:
     """Returns the command that starts these members, whether or not they have containers.
 
-    `start` would create no container, and needs that of `certs`. Without --no-deps, `certs` would run, and
-    retire an optional member that is down. --no-recreate keeps the ports that a container was started with.
+    `start` would create no container. --no-deps makes sure that `certs` does not run, which would retire an
+    optional member that is down. --no-recreate keeps the ports that a container was started with.
     """
     scales = [f"--scale={name}=1" for name in names if name in OPTIONAL_MEMBERS]
     return f"docker compose up -d --no-deps --no-recreate {shlex.join([*flags, *scales, *names])}"

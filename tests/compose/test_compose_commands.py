@@ -2,6 +2,7 @@
 
 import asyncio
 import fcntl
+import os
 import shutil
 import socket
 import subprocess
@@ -134,6 +135,36 @@ def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members
     services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
     minutes = int(services["view"]["healthcheck"]["timeout"].removesuffix("m"))
     assert 60 * minutes > 5 * size.TIMEOUT_SECONDS
+
+
+def test_only_the_view_makes_compose_run_the_service_certs():
+    services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
+    dependencies = {
+        name: service["depends_on"] for name, service in services.items() if "depends_on" in service
+    }
+    assert dependencies == {"view": {"certs": {"condition": "service_completed_successfully"}}}
+
+
+@pytest.mark.real_time
+@pytest.mark.executes_tmp_path
+def test_a_member_starts_once_it_has_all_its_certificates(tmp_path):
+    n1 = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]["n1"]
+    command = [word.replace("$$", "$") for word in n1["command"]]
+    files = {name: Path(file).name for name, file in n1["environment"].items() if name.endswith("_FILE")}
+    program = tmp_path / "miniraft"
+    program.write_text("#!/bin/sh\necho started\n")
+    program.chmod(0o755)
+    environment = files | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    for file in files.values():
+        (tmp_path / file).touch()
+    for file in files.values():
+        (tmp_path / file).unlink()
+        with subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE) as member:
+            first_line = member.stdout.readline()
+            (tmp_path / file).touch()
+            assert first_line.startswith(b"waiting for the certificates"), file
+            assert member.stdout.read() == b"started\n"
+    assert subprocess.check_output(command, cwd=tmp_path, env=environment) == b"started\n"
 
 
 @pytest.mark.parametrize("name", ["drills", "kubernetes-drills"])

@@ -515,9 +515,6 @@ def test_killing_recreating_and_resizing_keep_one_cluster_and_every_write(cluste
         walk.run(3, "kill", "n1", "n2")
         walk.run(3, *up, "n1", "n2")
         walk.check(5)
-        # Otherwise `certs` would retire n4 and n5 at a later test's `start`: see server/start/compose.py.
-        walk.run(5, *up)
-        walk.check(5)
 
 
 def test_a_change_of_the_size_heals_a_split_network(healthy):

@@ -110,7 +110,7 @@ class ComposeCluster:
     def resume(self):
         """Starts the stopped members and waits until all serve.
 
-        Bypasses Compose, which would start another Python each time to check the certificates.
+        Bypasses Compose, which needs longer for that.
         """
         self.docker("start", *map(self.container, self.members))
         self._wait_for_all()

@@ -8,17 +8,17 @@ directory, with one file for each optional member:
     `up` with only one file   Compose deletes n4's container, and the service `certs` empties every file that
                               is not locked: the leader removes n4
 
-`up n1` leaves n4 running, so its file stays locked and the cluster keeps five members. The files only define
+`up n1` and `start n1` do not run `certs`, so the cluster keeps five members. The files only define
 the desired members. Each change goes through Raft, and n1, n2 and n3 are a majority at either size.
 
 Most commands of Compose do not need the second file. But `up` without that file asks for three members, which
 has these effects:
 
 - A plain `up -d n4` deletes the container of n4.
-- After `docker compose up -d n1` without the second file, n4 and n5 remain members only while they run. If
-  one is down at that `up`, or at a later `start` or `restart`, the leader removes it. It rejoins when it is
-  started.
-- After `down`, `up n1 n2 n3` with both files leaves five voters, of which two are down.
+- `view` depends on `certs`. So after `up -d view` or `run view` without the second file, n4 and n5 remain
+  members only while they run. If one is down then, or at a later `start` or `restart` of all services, the
+  leader removes it. It rejoins when it is started.
+- After `down`, `up n1 n2 n3` leaves five voters, of which two are down.
 
 Nobody needs `member add`. After `member add n4 --peer-urls=https://n4:2380`, n4 counts for quorum, and a
 plain `up` neither starts nor removes it. `doctor` then prints one command that starts n4, and one that
