@@ -177,8 +177,10 @@ PROGRAMS = {
 }
 OTHERS_PROGRAMS = (
     "cat",
+    "cd",
     "cp",
     "curl",
+    "diff",
     "docker",
     "echo",
     "export",
