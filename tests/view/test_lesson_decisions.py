@@ -32,7 +32,7 @@ import { SCREENS } from "./screens.js";
 import { lastingChange, situationOf, wayBack } from "./situation.js";
 import { wholeStepsHeight } from "./step-list.js";
 import { hasEffect } from "./typed.js";
-import { isCurrent, jumpWords } from "./way.js";
+import { isCurrent } from "./way.js";
 const given = JSON.parse(process.argv[2]);
 const history = new History(given.names, 0);
 history.add(given.records);
@@ -146,8 +146,16 @@ def test_nothing_is_told_before_the_winner_has_reported(evaluate):
     assert evaluate("[now.leader.name, story.successionOf(known)]", [*healthy(), *statuses]) == ["n2", None]
 
 
-def test_a_first_election_without_timers_is_called_a_shortcut(evaluate):
-    assert evaluate("whyWords(now, 200, 6000)", healthy()).endswith("etcd waits for a random timer.")
+@pytest.mark.parametrize(
+    ("why", "needed"), [("first", 2), ("timeout", 1)], ids=["a shortcut", "the only voter"]
+)
+def test_a_new_cluster_says_what_a_leader_is_for_and_not_how_it_was_formed(evaluate, why, needed):
+    records = healthy(why=why)
+    for record in records:
+        record.get("received", {})["needed"] = needed
+    assert evaluate("whyWords(now, 200, 6000)", records) == (
+        "The leader, n1, puts all writes in one order. A write is committed once 2 of the 3 voters have it."
+    )
 
 
 @pytest.mark.parametrize(
@@ -415,15 +423,6 @@ def test_the_members_show_the_latest_key_of_any_client(evaluate, records, intere
     assert evaluate(f"latestKeys(history, now, 1000, 1, {json.dumps(interest)})", [*healthy(), *records]) == [
         key
     ]
-
-
-@pytest.mark.parametrize(
-    ("keys", "named"),
-    [(["", "a", "b"], None), (["a", "", "b"], "entry 2"), (["", "", "b"], "entries 1 to 2")],
-)
-def test_a_write_says_why_its_number_has_jumped(evaluate, keys, named):
-    words = evaluate("jumpWords({ index: 3, term: 2 }, now)", [*healthy(), *logs_of(keys)])
-    assert f"the cluster wrote {named} itself" in words if named else words == ""
 
 
 def test_under_compose_only_a_member_that_is_down_can_be_started_and_none_added(evaluate):

@@ -80,7 +80,7 @@ function arrowHeads() {
   const head = (name) =>
     svg("marker", { id: `head-${name}`, class: name, viewBox: "0 0 10 10", refX: 9, refY: 5,
       markerWidth: 5.5, markerHeight: 5.5, orient: "auto-start-reverse" }, svg("path", { d: "M0 0 10 5 0 10z" }));
-  return svg("defs", {}, head("tip"), head("granted"), head("refused"));
+  return svg("defs", {}, head("granted"), head("refused"));
 }
 
 const sumWords = ({ voters, total, needs }) => `${voters} of ${total}, needs ${needs}`;
@@ -100,7 +100,8 @@ function sum(side, { x, y }) {
     svg("text", { y: 4.5 }, sumWords(side)));
 }
 
-// Draws the link between two members: cut, as an arrow from a follower to its leader, or as a faint line.
+// Draws the link between two members: cut, as a strong line between a follower and its leader, or as a faint one.
+// It has no arrowhead, because messages travel on it in both directions.
 function link([one, other], places, cuts, voted, lesson) {
   const names = [one.name, other.name];
   const line = (from, to) => between(places.get(from.name), places.get(to.name), 0);
@@ -116,7 +117,7 @@ function link([one, other], places, cuts, voted, lesson) {
   const follows = (from, to) => from.status === "running" && from.leader === to.name && draws(lesson, "follows");
   const [from, to] = follows(one, other) ? [one, other] : [other, one];
   if (!follows(from, to)) return isCut(voted, names) || !draws(lesson, "link") ? null : svg("path", { class: "link", d: pathThrough(line(from, to)) });
-  return svg("path", { class: "follows", d: pathThrough(line(from, to)), "marker-end": "url(#head-tip)" });
+  return svg("path", { class: "follows", d: pathThrough(line(from, to)) });
 }
 
 // Returns the longest of the texts that fits on an arrow beside the `taken` tags, with its box.

@@ -1,6 +1,5 @@
 // The way of a write, as the members' logs show it: who received it, who appended it, who has it, and its answer.
 
-import { isBookkeeping } from "./columns.js";
 import { html, setText } from "./dom.js";
 import { areListed, NEWS_MS } from "./election.js";
 import { explained } from "./glossary.js";
@@ -93,19 +92,6 @@ function stations({ entry, leader, holders, state }, { members, total, quorum })
   ];
 }
 
-/**
- * Says why a write's number does not follow that of the write before, or returns "".
- * @type {(entry: Entry, moment: Moment) => string}
- */
-export function jumpWords({ index, term }, { members }) {
-  const holder = members.find((member) => entryAt(member, index)?.term === term);
-  const earlier = holder?.log?.entries.filter((entry) => entry.index < index) ?? [];
-  const between = earlier.slice(earlier.findLastIndex((entry) => !isBookkeeping(entry)) + 1);
-  if (!between.length) return "";
-  const which = between.length > 1 ? `entries ${between[0].index} to ${index - 1}` : `entry ${index - 1}`;
-  return `The numbers jump because the cluster wrote ${which} itself, as it does for each new leader or member.`;
-}
-
 /** The line under the picture that follows the latest write. */
 export class WayLine {
   #drawn = "";
@@ -127,14 +113,12 @@ export class WayLine {
     const parts = way ? stations(way, moment) : [];
     const value = way?.entry.value === undefined ? "" : ` = ${way.entry.value}`;
     const title = way ? `${way.entry.operation} ${way.entry.key}${value}` : "";
-    const jump = way ? jumpWords(way.entry, moment) : "";
-    const state = JSON.stringify([title, parts, reached, jump]);
+    const state = JSON.stringify([title, parts, reached]);
     if (state === this.#drawn) return;
     this.#drawn = state;
     const items = parts.map(([words, passed], index) =>
       html("li", { class: index > reached ? "ahead" : passed ? "passed" : "stuck" }, ...explained(words, false)),
     );
     this.place.replaceChildren(...(way ? [html("code", { title }, title), this.#age, html("ol", {}, ...items)] : []));
-    if (jump) this.place.append(html("p", { class: "jump" }, jump));
   }
 }

@@ -27,7 +27,9 @@ def take_election():
         try:
             cluster.compose("up", "--detach", "--wait")
             cluster.compose("exec", "n2", "etcdctl-py", "put", "greeting", "hello")
-            page = browser.new_page(viewport={"width": 800, "height": 700}, device_scale_factor=1.5)
+            page = browser.new_page(
+                viewport={"width": 800, "height": 700}, device_scale_factor=1.5, reduced_motion="reduce"
+            )
             page.set_default_timeout(120_000)
             page.goto(cluster.page_url)
             wait_for_text(page, "#stage", "greeting = hello")
@@ -69,4 +71,5 @@ def run(take, nodes, **page_options):
 
 if __name__ == "__main__":
     take_election()
-    run(take_partition, 5, viewport={"width": 1400, "height": 920})
+    # Messages in flight would cover the labels.
+    run(take_partition, 5, viewport={"width": 1400, "height": 920}, reduced_motion="reduce")
