@@ -247,6 +247,20 @@ def test_a_grant_replaces_every_copy_of_a_permission_from_etcd(member):
     assert member.refusals == [PermissionDenied.message]
 
 
+def test_a_grant_through_a_member_without_the_copies_replaces_them_too(member):
+    """That member proposes no revocation, so this one only applies the grant."""
+    keys = {"key": b"a", "range_end": b"x"}
+    role = Role(name=b"r", keyPermission=[Permission(permType="READWRITE", **keys)] * 2)
+    store = member.service.member.store
+    store.put(Bucket.AUTH_ROLES, b"r", role.SerializeToString())
+    member.authorization.load(store)
+    member.authorization.users.grant_permission("r", Permission(permType="READ", **keys))
+    member.ask("KV/Range", KEY, "ada")
+    assert member.refusals == []
+    member.ask("KV/Put", KEY, "ada")
+    assert member.refusals == [PermissionDenied.message]
+
+
 def test_a_user_who_is_added_with_an_empty_password_gets_no_hash(member):
     """Members of 0.11.10 would accept the hash of an empty password."""
     member.ask("Auth/UserAdd", {"name": "eve"}, "root")

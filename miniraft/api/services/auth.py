@@ -224,8 +224,8 @@ def role_delete(state: StateMachine, request: rpc.AuthRoleDeleteRequest) -> None
 async def _serve_grant_permission(call: Call, request: rpc.AuthRoleGrantPermissionRequest) -> bytes:
     """Grants a permission, after revoking copies that would keep an earlier one in force.
 
-    etcd may store a range twice in a role, and a grant replaces only the first. So a role with two copies of
-    `readwrite /app` could still write after a grant of `read /app`. A revocation removes all of them.
+    etcd may store a range twice in a role, and a member of 0.13.0 replaces only the first. So it would still
+    allow writes if a role with two copies of `readwrite /app` got `read /app`. A revocation removes both.
     """
     await confirm_root(call)
     granted = request.perm
