@@ -21,7 +21,6 @@ from miniraft.raft.message import RequestVote, RequestVoteReply, VoteResult, is_
 from miniraft.raft.observation import (
     HIGHER_TERM,
     RAISING_TERM,
-    RESTORE,
     ElectionStarted,
     LeaderChanged,
     LeaderElected,
@@ -214,7 +213,7 @@ def campaign(raft: Raft, transfer: bool = False, *, reason: str = "") -> None:
         _become_candidate(raft)
 
 
-def campaign_in(raft: Raft, term: int) -> None:
+def campaign_in(raft: Raft, term: int, reason: str) -> None:
     """Lets a leader skip to `term`, as if it had lost the elections in between, and transfer to itself.
 
     Our addition, for a restored or forced cluster. Terms need not be consecutive, so Raft's rules still hold.
@@ -225,7 +224,7 @@ def campaign_in(raft: Raft, term: int) -> None:
     set_leader(raft, NO_MEMBER, is_news=False)
     become_follower(raft, raft.term, NO_MEMBER, RAISING_TERM)  # reported in the term that it has led
     become_follower(raft, term - 1, NO_MEMBER, RAISING_TERM)
-    campaign(raft, transfer=True, reason=RESTORE)
+    campaign(raft, transfer=True, reason=reason)
 
 
 def handle_timeout_now(raft: Raft, message: TimeoutNow) -> None:

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from miniraft.raft.message import is_granted
 
-# The reason of the election in which the first leader of a restored or forced cluster skips to a later term.
-RESTORE = "restore"
+# The reasons of the election in which the first leader of a restored or forced cluster skips to a later term.
+RESTORE, FORCED = "restore", "forced"
 
 
 class ElectionStarted(NamedTuple):
@@ -20,7 +20,7 @@ class ElectionStarted(NamedTuple):
     term: int  # the term it campaigns for
     pre_vote: bool
     ticks_without_leader: int
-    # "timeout", "transfer", "disconnected" (from the leader), "first" (of a new cluster) or RESTORE
+    # "timeout", "transfer", "disconnected" (from the leader), "first" (of a new cluster), RESTORE or FORCED
     reason: str
 
 

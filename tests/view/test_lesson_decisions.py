@@ -125,9 +125,10 @@ def test_the_strip_and_the_steps_tell_why_the_winner_stood(evaluate, why, becaus
 
 
 @pytest.mark.parametrize(("size", "age_ms"), [(3, 100), (3, 3_600_000), (1, 100)])
-def test_the_large_term_of_a_restore_is_explained_for_as_long_as_it_lasts(evaluate, size, age_ms):
-    strip = evaluate(f"whyWords(now, {100 + age_ms}, 6000)", healthy(size, "restore"), size)
-    assert strip.startswith("The cluster was restored or forced, so n1 ")
+@pytest.mark.parametrize(("why", "event"), [("restore", "restored"), ("forced", "forced")])
+def test_the_large_term_of_a_restore_is_explained_for_as_long_as_it_lasts(evaluate, size, age_ms, why, event):
+    strip = evaluate(f"whyWords(now, {100 + age_ms}, 6000)", healthy(size, why), size)
+    assert strip.startswith(f"The cluster was {event}, so n1 ")
     assert "from the clock" in strip
 
 

@@ -273,7 +273,7 @@ def test_the_election_after_a_restore_reaches_the_page_with_its_reason(viewer):
         event(501, 63_873_854, leader_elected={}),
     ]
     viewer.hears(1, term=63_873_854, events=events)
-    assert viewer.said("election")[0].startswith("n1 the cluster was restored or forced: ")
+    assert viewer.said("election")[0].startswith("n1 the cluster was restored: ")
     assert viewer.records("raft", "n1")[-1]["why"] == "restore"
 
 

@@ -31,6 +31,7 @@ from miniraft.common.revision_clock import MIN_BUMP, revision_at, term_at
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import NUMBER, load_number
 from miniraft.pb.log_pb2 import BumpRevision
+from miniraft.raft.observation import FORCED, RESTORE
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -136,7 +137,7 @@ class BumpProposer:
             self._log_wait()
             return
         if raft.term < term_at(now) - _ELECTION_SECONDS and revision_at(now) <= _MAX_BY_CLOCK:
-            raft.campaign_in(term_at(now))
+            raft.campaign_in(term_at(now), FORCED if is_marked_by_force(member.store) else RESTORE)
             return
         bump = choose_bump(keyspace.revision, now, has_amount=has_amount and self._was_compacting)
         request = BumpRevision(revision=bump.revision).SerializeToString()

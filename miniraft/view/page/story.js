@@ -61,14 +61,15 @@ export function storyOf({ name, why, silenceMs = 0 }, longestTimerMs, old = "the
       lesson: "That is a shortcut of miniraft: a new cluster of etcd waits for a random timer.",
     };
   }
-  if (why === "restore") {
+  if (why === "restore" || why === "forced") {
+    const event = why === "restore" ? "restored" : "forced";
     return {
-      because: "the cluster was restored or forced",
-      stations: ["the cluster is restored", `${name} skips to a later term`],
+      because: `the cluster was ${event}`,
+      stations: [`the cluster is ${event}`, `${name} skips to a later term`],
       lesson:
-        `The cluster was restored or forced, so ${name} stood for election in a term that it took from the clock. ` +
+        `The cluster was ${event}, so ${name} stood for election in a term that it took from the clock. ` +
         "The number is this large so that no client sees the term go back.",
-      unlike: "The cluster has been restored or forced, so its leader has not just been paused.",
+      unlike: `The cluster has been ${event}, so its leader has not just been paused.`,
     };
   }
   if (why !== "timeout") return null;

@@ -62,7 +62,7 @@
  * @property {boolean} [heard] by another member, though the source cannot reach it
  * @property {string} [absence] of an unreachable one, if known: its connection is "closed", or only "silent"
  * @property {string} [refusal] why it refuses the viewer, and what to do; its role is then "refuses"
- * @property {string} [why] it last stood: "timeout", "disconnected", "transfer", "first" or "restore"
+ * @property {string} [why] it last stood: "timeout", "disconnected", "transfer", "first", "restore" or "forced"
  * @property {number} [silenceMs] before it last stood
  * @property {Round} [cast]
  * @property {Round} [received]

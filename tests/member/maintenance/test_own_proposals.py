@@ -66,7 +66,7 @@ def test_a_follower_whose_registration_is_lost_is_registered_soon(raises_term, t
     assert not follower.cluster.member(follower.member_id).client_urls
     cluster.lose = lambda _message: False
     if raises_term:  # as the first leader of a restored cluster does
-        leader.raft.campaign_in(1000)
+        leader.raft.campaign_in(1000, "restore")
     cluster.tick(ticks)
     assert follower.cluster.member(follower.member_id).client_urls == follower.config.client_urls
 

@@ -165,13 +165,14 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     ]
 
 
-def test_the_election_after_a_restore_is_logged_as_that_and_without_a_warning():
+@pytest.mark.parametrize(("reason", "event"), [("restore", "restored"), ("forced", "forced")])
+def test_the_election_after_a_restore_is_logged_as_that_and_without_a_warning(reason, event):
     cluster = RaftCluster()
     cluster.elect(1)
     led_term = cluster[1].term
     for host in cluster.hosts.values():
         host.observations.clear()
-    cluster[1].campaign_in(63_873_854)
+    cluster[1].campaign_in(63_873_854, reason)
     cluster.settle()
     assert (cluster[1].leader, cluster[1].term) == (1, 63_873_854)
     lines = {
@@ -182,7 +183,7 @@ def test_the_election_after_a_restore_is_logged_as_that_and_without_a_warning():
     assert {line.level for line in every_line} == {"info"}
     assert {line.fields["term"] for line in every_line} == {led_term, 63_873_854}
     assert lines[1][0].message == f"steps down as leader in term {led_term}: raising the term"
-    assert lines[1][1].message.startswith("the cluster was restored or forced: standing for election")
+    assert lines[1][1].message.startswith(f"the cluster was {event}: standing for election")
     assert [line.message for line in lines[2]] == [
         "gave its vote to m1 for term 63873854",
         "follows m1, leader of term 63873854",
