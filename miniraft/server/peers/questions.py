@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.common.absence import Evidence
+from miniraft.common.urls import parse_url
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
@@ -27,10 +28,13 @@ if TYPE_CHECKING:
 class DescribeError(PeerUnreachableError):
     """A peer URL has given no description. The message is for people, and `evidence` for decisions."""
 
-    def __init__(self, text: str, evidence: Evidence, start_id_hex: bytes = b"") -> None:
+    def __init__(
+        self, text: str, evidence: Evidence, start_id_hex: bytes = b"", *, is_verified: bool = False
+    ) -> None:
         super().__init__(text)
         self.evidence = evidence
         self.start_id_hex = start_id_hex  # of a starting member that refuses; it may be the caller itself
+        self.is_verified = is_verified  # the other end has shown a valid certificate for the URL's host
 
 
 class QuestionChannel:
@@ -119,7 +123,8 @@ async def describe_peer(
         failure = TimeoutError(f"no answer within {timeout_ms} ms") if silent else error
         start_id_hex = dict(error.metadata).get(START_KEY, b"") if isinstance(error, CallError) else b""
         text = await explain_failure(url, failure, tls)
-        raise DescribeError(text, evidence_in(url, error), start_id_hex) from None
+        is_verified = connection is not None and parse_url(url.rstrip("/")).is_secure and tls.verifies_servers
+        raise DescribeError(text, evidence_in(url, error), start_id_hex, is_verified=is_verified) from None
     except (ValueError, DecodeError) as error:
         raise DescribeError(f"cannot query {url}: {error}", Evidence.OTHER) from error
     finally:

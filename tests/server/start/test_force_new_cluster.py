@@ -321,8 +321,13 @@ def test_a_forced_start_recognises_its_own_refusal(tmp_path, monkeypatch, logged
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize("refuses", [False, True], ids=["it answers", "it cannot resolve the caller either"])
-def test_a_member_whose_name_fails_is_asked_at_its_last_address(tmp_path, monkeypatch, refuses):
+@pytest.mark.parametrize(
+    ("lookup_of_caller", "seen"),
+    [("succeeds", "it answers at"), ("fails", "is not covered"), ("hangs", "but does not answer")],
+)
+def test_a_member_whose_name_fails_is_asked_at_its_last_address(
+    tmp_path, monkeypatch, lookup_of_caller, seen
+):
     async def scenario():
         m1 = await formed(tmp_path, scheme_of_m2="https", host_of_m2="m2.test")
         (m2,) = (member for member in m1.initial.members if member.name == "m2")
@@ -330,11 +335,14 @@ def test_a_member_whose_name_fails_is_asked_at_its_last_address(tmp_path, monkey
         book.note(m2.id, KnownPeer(m1.urls["m2"], "127.0.0.1", bytes(32)), {m2.id})
         await book.close()
         own_tls, peer_tls = tls_of_m1_and_m2(tmp_path, host_of_m2="m2.test")
-        if not refuses:
+        if lookup_of_caller == "succeeds":
             resolver.hosts["m1.test"] = ["127.0.0.1"]
+        elif lookup_of_caller == "hangs":
+            check = "miniraft.server.peers.caller_certificate._covers_source"
+            monkeypatch.setattr(check, lambda *_: asyncio.Event().wait())
         listening = m1.urls["m2"].replace("m2.test", "127.0.0.1")
         async with fake_peer(listening, m1.description(member_id=m2.id), peer_tls):
-            with pytest.raises(BootstrapError, match="is not covered" if refuses else "it answers at"):
+            with pytest.raises(BootstrapError, match=seen):
                 await bootstrap(m1.config, m1.directory, own_tls, ByFlags(), force=Force.FLAG)
         m1.close()
 
