@@ -32,7 +32,8 @@ def restore_for(who: str) -> str:
     return (
         f"restore the same snapshot file for {who}. Give 'etcdutl-py snapshot restore' that member's own "
         "--name and peer URL, all members in --initial-cluster, and the same cluster token and "
-        f"--bump-revision as the others: see {RESTORE_RECIPE}"
+        "--bump-revision as the others. If those were restored by etcd's etcdutl or by another release, use "
+        f"that program instead: see {RESTORE_RECIPE}"
     )
 
 

@@ -349,7 +349,7 @@ def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog)
         try:
             await asyncio.gather(cluster.start("m1"), cluster.start("m2"))
             await eventually(lambda: "from different snapshots" in caplog.text)
-            assert "or with different values of --bump-revision" in caplog.text
+            assert "or with different values of --bump-revision, or by different programs" in caplog.text
             assert get(cluster.servers["m1"], "key00001") == "older"
             assert (odd.node.member.raft.leader, odd.node.member.raft.log.last_index) == (0, 2)
         finally:
