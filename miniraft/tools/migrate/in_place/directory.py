@@ -76,6 +76,7 @@ def migrate_in_place(
     except (BoltError, UnusableError) as error:
         if isinstance(error, UnusableError) and (hidden := layout.hidden_log(root, log_directory)):
             mixed = mixed_histories(f"{error}, and {hidden} holds another log than --wal-dir")
+            mixed += ". Without a majority, " + LINK_TO_RESCUE  # the hidden log may be only an old copy
             raise MigrationError(f"cannot migrate etcd's data in {root}, because " + mixed) from error
         raise MigrationError(
             f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "

@@ -246,6 +246,19 @@ def test_a_restore_without_the_wal_dir_is_not_taken_for_damage(member, tmp_path)
 
 
 @pytest.mark.programs
+def test_a_damaged_log_beside_an_old_copy_can_still_be_rescued(member, tmp_path):
+    wal = tmp_path / "wal"
+    etcd(member, "3.5", "--wal-dir", str(wal)).put(b"key", b"value" * 100)
+    member.kill()
+    shutil.copytree(wal, member.data / "member" / "wal")
+    with min(wal.glob("*.wal")).open("r+b") as segment:
+        segment.seek(100)
+        segment.write(b"\xff" * 16)
+    miniraft(member, "--wal-dir", str(wal))
+    assert "miniraft rescue" in refusal(member)
+
+
+@pytest.mark.programs
 def test_a_log_in_a_wal_dir(member, tmp_path):
     wal = tmp_path / "wal"
     call = etcd(member, "3.5", "--wal-dir", str(wal))
