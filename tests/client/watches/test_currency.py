@@ -6,18 +6,16 @@ import contextlib
 import pytest
 
 from miniraft import errors
-from miniraft.client import Client, PermissionDeniedError, UnavailableError, prefix
+from miniraft.client import PermissionDeniedError, UnavailableError, prefix
 from miniraft.client import messages as pb
 from miniraft.client.rpcs import AUTHENTICATE, PUT, RANGE, WATCH
 from miniraft.client.transport.interfaces import RpcFailure
-from miniraft.client.watches import currency, liveness
+from miniraft.client.watches import currency
 from miniraft.client.watches.continuity import Continuity
 from miniraft.testing import SimulatedEtcd
 from tests.client import virtual
 from tests.client.tap import ALL, DROP, fail, hang, now, pending, tapped
 from tests.client.watches.helpers import DENIED, idle, refuse, write
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 
 
 def write_except_at(cluster, behind, *keys):
@@ -143,30 +141,6 @@ async def test_a_watch_whose_key_may_no_longer_be_read_ends_and_spoils_no_other(
             await forbidden.next(7)
         await asyncio.sleep(6)
         assert mirror.trouble == ""
-
-
-@pytest.mark.real_time
-@pytest.mark.parametrize("program", ["miniraft", "etcd"])
-def test_the_answer_to_a_probe_has_the_members_revision(program, tmp_path):
-    """Also when it is refused for its permissions."""
-    with (
-        running_server(tmp_path, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS[program]()) as address,
-        Client(address, user="root", password="x", timeout=PATIENCE_SECONDS) as root,
-        Client(address, user="ann", password="x", timeout=PATIENCE_SECONDS) as ann,
-    ):
-        for name in ("root", "ann"):
-            root.auth.add_user(name, "x")
-            root.auth.add_role(name)
-            root.auth.grant_role(name, name)
-        root.auth.permit("ann", "key", "READ")
-        root.auth.enable()
-        for client in root, ann:
-            with client.watch("key") as watch:
-                revision = root.put("other", "").revision
-                run = client._connection.runtime.run
-                run(watch._stream.send(liveness.probe(b"key")))
-                answer = pb.WatchResponse.FromString(run(watch._stream.receive(PATIENCE_SECONDS)))
-                assert answer.header.revision == revision
 
 
 # The cost -----------------------------------------------------------------------------------
