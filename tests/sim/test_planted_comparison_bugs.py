@@ -62,5 +62,5 @@ def test_a_member_that_gives_up_on_a_finding_that_all_share(monkeypatch):
 
 
 def test_passwords_that_are_not_compared(monkeypatch):
-    monkeypatch.setattr(table_hashes, "_hash_users", lambda _member: 0)
+    monkeypatch.setattr(table_hashes, "_hash_users", lambda _member, **_: 0)
     expect_violation("serves wrong data", replace(QUIET, users=USERS))
