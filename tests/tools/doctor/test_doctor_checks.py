@@ -462,6 +462,14 @@ def test_equal_hashes_do_not_clear_the_alarm_of_a_member_that_has_missed_a_write
     assert ("alarm disarm" in str(judge(facts))) == (revision == 100)
 
 
+@pytest.mark.parametrize(("last", "may_disarm"), [(None, True), (1, True), (2, False)])
+def test_the_alarm_of_a_removed_member_stays_while_the_others_differ(last, may_disarm):
+    facts = cluster(member(3, errors=["memberID:9 alarm:CORRUPT "]))
+    for hashed, value in zip(facts.answering, (1, 1, last), strict=True):
+        hashed.hash = value and Hash(100, 0, value)
+    assert ("alarm disarm" in str(judge(facts))) == may_disarm
+
+
 @pytest.mark.parametrize("line", ["member remove 3", "snapshot restore a.db", "rm -r data"])
 def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
     monkeypatch.setattr(

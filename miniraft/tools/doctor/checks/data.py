@@ -296,6 +296,7 @@ def corruption(facts: Facts) -> Results:
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({member.hash for member in facts.answering}) == 1 and facts.answering[0].hash is not None
     agree = agree and not any(hashes(facts))  # equal hashes do not show that one has missed the last writes
+    differ = any(isinstance(result, Finding) for result in hashes(facts))
     advice = f"Do not disarm the alarm yet. {LINK_TO_DIFFERENT_DATA}."
     commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
@@ -304,7 +305,7 @@ def corruption(facts: Facts) -> Results:
             " compared. If the alarm returns, read their logs."
         )
         commands = facts.command("alarm", "disarm")
-    elif facts.members and not present and 0 not in alarmed:
+    elif facts.members and not present and 0 not in alarmed and not differ:
         advice = "That member has been removed, so disarm the alarm."
         commands = facts.command("alarm", "disarm")
     elif len(facts.members) == 1:
