@@ -154,8 +154,11 @@ def initial_cluster(*members):
 
 
 def wait_for_leader(members):
-    """Waits until one of these running members reports that it is the leader, and returns it."""
-    return retry_until(lambda: next((member for member in members if member.is_leader()), None), "a leader")
+    """Waits until all of these running members serve and one of them leads, and returns that one.
+
+    A new member that does not serve yet does not count for quorum, so a test must not stop another before.
+    """
+    return retry_until(lambda: [member for member in members if member.is_leader()], "a leader")[0]
 
 
 class Writer:
