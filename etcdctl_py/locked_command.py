@@ -156,19 +156,19 @@ class _Command:
         numbers = dict.fromkeys(signals.pop(0) for _ in range(len(signals)))
         sent_to_group = self._helpers.listener.take_signals() if self._helpers else set()
         running = self._refresh()
+        in_group = frozenset(filter(process_tree.is_in_our_group, running))
         for number in numbers:
-            group = self._reach_of(number) if number in sent_to_group else GroupSignal()
-            process_tree.send(*self._rule.pass_on(number, running, group))
+            group = self._reach_of(number, in_group) if number in sent_to_group else GroupSignal()
+            process_tree.send(*self._rule.pass_on(number, running, group, in_group))
 
-    def _reach_of(self, number: int) -> GroupSignal:
+    def _reach_of(self, number: int, in_group: frozenset[int]) -> GroupSignal:
         """Returns what a signal to the process group has done."""
         ignoring = (
             process
             for process, ignored in process_tree.ignored_in_our_group().items()
             if number in ignored and number in self._ignored_earlier.get(process, ignored)
         )
-        reached = filter(process_tree.is_in_our_group, self._processes)
-        return GroupSignal(frozenset(reached), frozenset(ignoring))
+        return GroupSignal(in_group, frozenset(ignoring))
 
     def _note_ignored_signals(self, signals: list[int]) -> None:
         """Looks at what is ignored before a signal comes, since a cleanup often begins by ignoring it."""

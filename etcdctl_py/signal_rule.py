@@ -8,6 +8,9 @@ the interruption, or if the user insists with a second signal. (It also does if 
 For example, Ctrl-C ends the shell of `sh -c 'upload & convert'` at once. `convert` has got the same Ctrl-C,
 so it is left to clean up. But a background job ignores Ctrl-C, so `upload` gets SIGTERM. The lock is released
 when both have ended.
+
+After `kill` to `lock` alone, a script may pass the signal on to its worker itself, and exit with 0 while the
+worker is still cleaning up. `lock` cannot see that signal, so it sends the worker none, but waits for it.
 """
 
 from __future__ import annotations
@@ -19,12 +22,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from etcdctl_py.process_tree import family_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Set
 
 # By name, because Windows lacks some of them.
 _REQUESTS_TO_STOP = {
     number for number in signal.Signals if number.name in ("SIGINT", "SIGQUIT", "SIGTERM", "SIGHUP")
 }
+_REQUESTS_TO_END = {number for number in _REQUESTS_TO_STOP if number.name != "SIGHUP"}  # which also reloads
 
 
 class Sending(NamedTuple):
@@ -52,9 +56,17 @@ class SignalRule:
         self._exit_code: int | None = None
         self._heard: defaultdict[int, set[int]] = defaultdict(set)  # the processes, by signal
         self._was_asked_to_stop = False
+        self._workers: set[int] = set()  # those to which the command may have passed on a request to end
 
-    def pass_on(self, number: int, running: Mapping[int, int], group: GroupSignal) -> Sending:
-        """Returns what to send for a signal that `lock` has got. `group` is empty if only `lock` has."""
+    def pass_on(
+        self, number: int, running: Mapping[int, int], group: GroupSignal, in_group: Set[int]
+    ) -> Sending:
+        """Returns what to send for a signal that `lock` has got. `group` is empty if only `lock` has.
+
+        `in_group` are the processes in the process group of `lock`, which a daemon leaves.
+        """
+        if self._exit_code is None and number in _REQUESTS_TO_END:
+            self._workers |= in_group - group.reached
         if self._exit_code is None:
             sending = Sending(({self._command} & running.keys()) - group.reached, number)
         elif number in _REQUESTS_TO_STOP and number != signal.SIGTERM:  # the user insists
@@ -72,11 +84,13 @@ class SignalRule:
 
     def awaited(self, running: Mapping[int, int]) -> set[int]:
         """Returns the processes for which the lock is still held, once the command itself has ended."""
-        return set(running) if self._is_interrupted else self._stopping(running)
+        if self._is_interrupted:
+            return set(running)
+        return self._stopping(running) | family_of(self._workers, running)
 
     def tell_the_unaware(self, running: Mapping[int, int]) -> Sending:
         """Returns the SIGTERM for those awaited processes that nothing else is going to stop."""
-        unaware = self.awaited(running) - self._stopping(running)
+        unaware = running.keys() - self._stopping(running) if self._is_interrupted else set()
         self._heard[signal.SIGTERM] |= unaware
         return Sending(unaware, signal.SIGTERM)
 

@@ -34,7 +34,7 @@ class Job:
             ignoring = reached & {BACKGROUND_JOB} if number in (SIGINT, SIGQUIT) else frozenset()
             group = GroupSignal(reached, ignoring)
             self._deliver(reached - ignoring, number)
-        self._deliver(*self._rule.pass_on(number, self.running, group))
+        self._deliver(*self._rule.pass_on(number, self.running, group, self.running.keys() - self._outside))
 
     def end(self, process, exit_code=0):
         """Ends a process. Returns those for which the lock is then held."""
@@ -114,6 +114,23 @@ def test_a_worker_that_is_stopping_is_awaited_even_if_the_command_succeeds(numbe
     job.signal(number, to_group=True)
     assert job.end(COMMAND, 0) == {WORKER}
     assert job.got == {COMMAND: [number], WORKER: [number]}
+
+
+@each_of([SIGINT, SIGQUIT, SIGTERM])
+def test_a_worker_that_the_command_may_have_signalled_itself_is_awaited_without_a_signal(number):
+    """As with `trap 'kill $!; exit 0' TERM`."""
+    job = Job(WORKER, DAEMON)
+    job.signal(number, to_group=False)
+    assert job.end(COMMAND, 0) == {WORKER}
+    assert job.got == {COMMAND: [number]}
+    job.signal(number, to_group=False)
+    assert job.got == {COMMAND: [number], WORKER: [SIGTERM]}
+
+
+def test_a_background_job_outlives_a_command_that_has_only_been_asked_to_reload():
+    job = Job(BACKGROUND_JOB)
+    job.signal(SIGHUP, to_group=False)
+    assert job.end(COMMAND, 0) == set()
 
 
 def test_a_program_that_a_cleanup_runs_is_left_alone_until_it_is_left_behind():
