@@ -66,7 +66,7 @@ class SignalRule:
         `in_group` are the processes in the process group of `lock`, which a daemon leaves.
         """
         if self._exit_code is None and number in _REQUESTS_TO_END:
-            self._workers |= in_group - group.reached
+            self._workers |= in_group - (group.reached - group.ignoring)
         if self._exit_code is None:
             sending = Sending(({self._command} & running.keys()) - group.reached, number)
         elif number in _REQUESTS_TO_STOP and number != signal.SIGTERM:  # the user insists

@@ -127,6 +127,14 @@ def test_a_worker_that_the_command_may_have_signalled_itself_is_awaited_without_
     assert job.got == {COMMAND: [number], WORKER: [SIGTERM]}
 
 
+@each_of([SIGINT, SIGQUIT])
+def test_so_is_a_background_job_that_has_ignored_the_keyboard(number):
+    job = Job(BACKGROUND_JOB, DAEMON)
+    job.signal(number, to_group=True)
+    assert job.end(COMMAND, 0) == {BACKGROUND_JOB}
+    assert job.got == {COMMAND: [number]}
+
+
 def test_a_background_job_outlives_a_command_that_has_only_been_asked_to_reload():
     job = Job(BACKGROUND_JOB)
     job.signal(SIGHUP, to_group=False)
