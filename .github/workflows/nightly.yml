@@ -49,7 +49,7 @@ jobs:
           sudo chown --recursive root "$WINEPREFIX" # wine refuses another user's directory
           sudo --preserve-env env "PATH=$PATH" MINIRAFT_TEST_WITH_CLUSTER=.ci/with-kind .ci/run all
 
-      - if: failure()
+      - if: failure() || cancelled()
         uses: actions/upload-artifact@v6
         with:
           name: logs

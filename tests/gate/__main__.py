@@ -5,6 +5,8 @@ First it says which programs are missing. Their tests are skipped; with MINIRAFT
 
 import argparse
 import os
+import shlex
+import subprocess
 import sys
 import time
 from collections.abc import Sequence
@@ -33,7 +35,12 @@ def main(words: Sequence[str], core: Sequence[Stage], others: Sequence[Stage] = 
     named = [stage for stage in stages if stage.name in options.names]
     chosen = named or (stages if options.all else core)
 
-    lacking = check_needs(chosen)
+    try:
+        lacking = check_needs(chosen)
+    except subprocess.TimeoutExpired as error:
+        command = shlex.join(error.cmd)
+        say(f"`{command}` has not answered for {error.timeout:.0f} seconds, so no stage was run.")
+        return 1
     if any(lacking.values()) and (options.check or os.environ.get("MINIRAFT_REQUIRE_ALL") == "1"):
         say("No stage was run. Get what is missing, or name the stages that can do without it.")
         return 1

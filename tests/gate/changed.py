@@ -61,7 +61,7 @@ def main(words: Sequence[str]) -> int:
         return 0
     say(f"Changed files since {options.since}: {len(changed)}")
     chosen = stages_for(changed)
-    return 0 if options.list else gate.main([], chosen)
+    return 0 if options.list else gate.main(["--all"], chosen)
 
 
 if __name__ == "__main__":

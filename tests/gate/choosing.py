@@ -21,6 +21,7 @@ _TESTED_IN = {
     "miniraft/server/": ("e2e/",),
     "miniraft/member/": ("sim/", "lifecycle/"),
     "miniraft/member/healing/": ("e2e/", "chart/"),
+    "miniraft/member/identity/": ("e2e/",),
     "miniraft/datadir/": ("lifecycle/", "promises/"),
     "miniraft/compose/": ("e2e/test_compose",),
     "miniraft/client/": ("contention/", "operations/", "late_writes/"),
@@ -36,6 +37,7 @@ _TESTED_IN = {
     "docs/": ("documentation/",),
     "docs/operating/docker.md": ("e2e/test_compose.py",),
     "README.md": ("documentation/", "e2e/test_compose.py"),
+    "CHANGELOG.md": ("promises/test_public_names.py", "documentation/test_site.py"),
     "CONTRIBUTING.md": ("documentation/test_site.py",),
     ".github/": ("release/",),
 }

@@ -77,7 +77,7 @@ def core_stages() -> list[Stage]:
                 *_SERVERS,
                 needs.root,
                 needs.history,
-                *needs.programs("curl", "nginx", "openssl", "strace", "zsh"),
+                *needs.programs("curl", "h2load", "nginx", "openssl", "strace", "wrk", "zsh"),
             ),
         ),
         Stage(

@@ -74,6 +74,7 @@ def test_no_test_of_the_core_comes_near_the_limit_for_hangs(collected):
     [
         ("miniraft/compose/health.py", "tests/e2e/test_compose.py"),
         ("miniraft/member/healing/healer.py", "tests/chart/test_life_of_a_release.py"),
+        ("miniraft/member/identity/remedies.py", "tests/e2e/test_printed_remedies.py"),
         ("miniraft/view/page/app.js", "tests/learn/cluster/test_web_page.py"),
         ("miniraft/client/connection.py", "tests/contention/test_contention.py"),
         ("miniraft/api/web/gateway.py", "tests/foreign/test_patroni.py"),

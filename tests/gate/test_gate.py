@@ -91,6 +91,14 @@ def test_an_engine_that_stops_answering_ends_the_run(fake_docker, capsys, fault)
 
 
 @pytest.mark.executes_tmp_path
+def test_an_engine_that_hangs_from_the_beginning_is_named(fake_docker, monkeypatch, capsys):
+    fake_docker("exec sleep 60", silence_seconds=1)
+    monkeypatch.setattr("tests.support.compose.PATIENCE_SECONDS", 0.1)
+    assert run([stage("a")._replace(needs=(needs.docker,))]) == (1, [])
+    assert "`docker info` has not answered" in capsys.readouterr().out
+
+
+@pytest.mark.executes_tmp_path
 def test_an_engine_that_fails_once_ends_nothing(fake_docker):
     script = 'test "$1" = ps || exit 0; echo >>build/asked; test $(wc -l <build/asked) -ne 2'
     fake_docker(script, silence_seconds=PATIENCE_SECONDS)
