@@ -87,7 +87,7 @@ class Cluster:
         """
         self.name = name
         self.directory = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
-        self._command = command
+        self.command = command
         self.certificate = certificate
         self._shared_ports = shared_ports
         self._flags = flags
@@ -137,7 +137,7 @@ class Cluster:
         if not self._shared_ports:
             flags["listen-client-http-urls"] = f"http://127.0.0.1:{ports.json}"
         command = [
-            *self._command,
+            *self.command,
             *member_flags(name, self.directory / name, clients, peers[name], cluster=peers),
             *(f"--{flag}={value}" for flag, value in flags.items()),
             *self._flags,

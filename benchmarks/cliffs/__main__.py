@@ -69,7 +69,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     tasks.add_argument("--task", metavar="TEXT", action="append", help="only tasks whose name contains this")
     tasks.add_argument("--rounds", type=int, default=3, help="number of runs of each task (default 3)")
     tasks.add_argument("--scale", type=float, default=1.0, help="factor for the numbers of keys (default 1)")
-    tasks.add_argument("--against", metavar="COMMIT", help="also compare with this commit's member")
+    tasks.add_argument("--against", metavar="COMMIT", help="also compare with this commit")
     options = parser.parse_args(arguments)
     if options.rounds < 1 or options.scale < _MIN_SCALE:
         parser.error(f"--rounds must be at least 1, and --scale at least {_MIN_SCALE}")

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -81,7 +80,8 @@ def _words(line: str, target: Target) -> list[str]:
     if etcd is not None and target.is_etcd:
         program = [str(etcd.with_name(name.removesuffix("-py")))]
     else:
-        program = [sys.executable, "-m", _MODULES[name]]
+        *python, _member_module = target.cluster.command  # with --against, it finds that commit's code
+        program = [*python, _MODULES[name]]
     # Set for every command, so that none can reach a cluster that the user's environment names.
     variables = [f"--unset={variable}" for variable in os.environ if variable.startswith("ETCDCTL_")]
     variables.append("--unset=PYTHONUNBUFFERED")  # it would make each line of output a system call

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from benchmarks import machine
 from benchmarks.cliffs.search import COMMIT_SECONDS
 from benchmarks.environment import print_progress
-from benchmarks.results import ETCD, MINIRAFT
+from benchmarks.results import ETCD
 from benchmarks.table import short
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def measure(tasks: Iterable[Task], targets: Sequence[Target], rounds: int) -> di
     """Runs each task on the targets in turn; returns its CPU times in ms, by round and system."""
     costs: dict[str, list[Round[float]]] = {}
     for task in tasks:
-        able = [target for target in targets if task.is_in_etcd or target.cluster.name == MINIRAFT]
+        able = [target for target in targets if task.is_in_etcd or not target.is_etcd]
         costs[task.name] = [
             {target.cluster.name: _sample_ms(task, target) for target in able} for _ in range(rounds)
         ]
