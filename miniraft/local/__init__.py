@@ -9,6 +9,7 @@ waited for. It has the one implementation of each of these:
     fork_server.py  starting a program so that it ends with its parent
     cluster.py      the members of a local cluster, with the program as a parameter
     membership.py   add, remove and replace, over an `Owner` of real or simulated members
+    restore.py      restoring a snapshot for all members, or none
     partitions.py   which member is told of which cut, and when
     control.py      requests from another terminal, to `miniraft cluster` or a drill's kubelet
     launchers.py    scripts that start our programs under etcd's names

@@ -41,6 +41,7 @@ UNFINISHED_FILE = f".{LAYOUT_FILE}"
 LINK_FILE = "link"
 TOOLS_DIRECTORY = ".bin"
 HOST = "127.0.0.1"
+CLUSTER_TOKEN = "miniraft-local"  # noqa: S105 (not a secret)
 
 
 class MemberLayout(NamedTuple):
@@ -189,7 +190,7 @@ class ClusterLayout(NamedTuple):
             f"--initial-cluster={initial_cluster or self.initial_cluster}",
             # After a change, a member without data must not bootstrap a cluster of today's members.
             f"--initial-cluster-state={'existing' if self.has_changed else 'new'}",
-            "--initial-cluster-token=miniraft-local",
+            f"--initial-cluster-token={CLUSTER_TOKEN}",
             "--log-outputs=stderr",
         ]
         if self.tls:

@@ -1,4 +1,4 @@
-"""A cluster of member processes that tests can kill, pause, restart and partition."""
+"""A cluster of member processes that tests can kill, pause, restart, partition and restore."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import shutil
 import socket
 import time
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.certs import client_certificate
@@ -16,13 +17,15 @@ from miniraft.client import Client, CompactedError, prefix
 from miniraft.client.rpcs import Rpc
 from miniraft.client.runtime.threads import Threads
 from miniraft.common.system import pause_thread
-from miniraft.errors import Code, EtcdError
+from miniraft.common.whole_file import whole_file
+from miniraft.errors import Code, EtcdError, PermissionDenied, UserNameEmpty
 from miniraft.local import partitions
 from miniraft.local.cluster import LocalCluster
 from miniraft.local.detached import ScratchDirectory
 from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.layout import make_certificates, plan
 from miniraft.local.logs import parse_line
+from miniraft.local.restore import create_data, replace_data
 from miniraft.local.state import MAX_NODES, ClusterError, ProcessState
 from miniraft.testing.etcd import read_flags
 from miniraft.testing.opinions import Opinion, ask_etcd
@@ -30,7 +33,6 @@ from miniraft.testing.resources import HeldPorts, ServerError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-    from pathlib import Path
     from typing import Any
 
     from google.protobuf.message import Message
@@ -48,6 +50,7 @@ _ANSWER_TIMEOUT_SECONDS = 1.0
 _WAIT_TIMEOUT_SECONDS = 60.0
 _FLAGS = ("--heartbeat-interval=20", "--election-timeout=1000")  # a killed leader is replaced quickly
 _NO_SYNC = "--unsafe-no-fsync"  # test data need not survive a power loss; not every etcd has the flag
+_NEED_ROOT = (UserNameEmpty.message, PermissionDenied.message)
 
 
 def _description() -> type[peer_pb2.DescribeReply]:
@@ -82,7 +85,7 @@ class EtcdCluster:
     context manager, the cluster starts and elects a leader on entry, and is removed with its data on exit.
 
     `program` runs the members in place of miniraft: the name or path of an etcd, or the words of a command.
-    Such a cluster cannot be partitioned.
+    Such a cluster cannot be partitioned or restored.
     """
 
     def __init__(
@@ -259,6 +262,56 @@ class EtcdCluster:
 
         return self._wait(leader, "a leader")
 
+    def save(self, file: str | Path | None = None, *, password: str = "") -> Path:
+        """Saves a backup that has every acknowledged write, and returns its path. Raises ServerError.
+
+        It replaces `file`. Without one, it creates a new file, which is removed with the cluster. A majority
+        of the members must be working. If authentication is enabled without `tls`, give root's `password`.
+        """
+        self._running()
+        path = self._directory.path / f"backup-{secrets.token_hex(8)}.db" if file is None else Path(file)
+        running = [self.endpoint(name) for name in self._names_in(ProcessState.RUNNING)]
+        if not running:
+            raise ServerError("cannot save a backup, because no member is running")
+        user = "root" if password else ""
+        try:
+            with (
+                Client(running, user=user, password=password, **self._tls_files()) as client,
+                whole_file(path, replace=True) as backup,
+                client.maintenance.snapshot() as chunks,
+            ):
+                backup.writelines(chunks)
+        except EtcdError as error:
+            advice = "; call save(password=...) with root's password" if error.message in _NEED_ROOT else ""
+            raise ServerError(f"cannot save a backup: {error}{advice}") from error
+        except OSError as error:
+            raise ServerError(f"cannot write {path}: {error.strerror}") from error
+        return path
+
+    def restore(self, file: str | Path, *, bump: bool = True) -> None:
+        """Takes the cluster back to a backup: its keys, leases, users and roles. Raises ServerError.
+
+        Afterwards all of `names` are members again, and serve at their old endpoints, whether they were
+        killed, paused, cut off or removed. Clients, including `client`, reconnect by themselves. If the file
+        is not a valid snapshot, nothing changes.
+
+        The revision is raised above all that clients have seen. With `bump=False`, it goes back to that of
+        the backup, as it does by default in etcd.
+        """
+        if not self._running().is_miniraft:
+            raise ServerError("only miniraft's members can be restored; leave out `program` for restores")
+        for flag in self._flags:
+            if flag.lstrip("-").partition("=")[0] in ("data-dir", "wal-dir"):
+                raise ServerError(f"a restore replaces only the cluster's own directories; leave out {flag}")
+        with _as_server_error():
+            create_data(self._layout, Path(file).absolute(), _ignore, () if bump else ["--bump-revision=0"])
+            self._kill_all()
+            replace_data(self._layout, _ignore)
+        for member in self._layout.members:
+            for old in self._layout.existing_old_data_directories(member):
+                shutil.rmtree(old)
+        self._start_missing()
+
     def reset(self) -> None:
         """Heals, resumes or restarts members as needed; deletes all keys, leases, users, roles and alarms.
 
@@ -266,7 +319,7 @@ class EtcdCluster:
         increasing; earlier revisions are compacted. If authentication is enabled or the membership has
         changed, all members are restarted with empty data instead.
         """
-        processes = self._running().processes
+        self._running()
         self._close_client()
         try:
             self.heal()
@@ -276,10 +329,7 @@ class EtcdCluster:
             with Client(self.endpoints, **self._tls_files()) as client:
                 _delete_everything(client, self.names)
         except (ServerError, EtcdError):
-            self._links = frozenset()
-            for name, process in processes.items():
-                if process.state.is_alive:
-                    self.kill(name)
+            self._kill_all()
             for member in self._layout.members:
                 shutil.rmtree(self._layout.data_directory(member), ignore_errors=True)
             self._start_missing()
@@ -319,6 +369,13 @@ class EtcdCluster:
     def _names_in(self, state: ProcessState) -> list[str]:
         processes = self._cluster.processes if self._cluster else {}
         return [name for name, process in processes.items() if process.state is state]
+
+    def _kill_all(self) -> None:
+        """Kills the members that are alive. That ends a partition, because members forget their cuts."""
+        self._links = frozenset()
+        for name, process in self._running().processes.items():
+            if process.state.is_alive:
+                self.kill(name)
 
     def _start_missing(self) -> None:
         for name in self.names:
@@ -414,6 +471,10 @@ class EtcdCluster:
         wrong = [line for line in lines if line.startswith(("flag provided but", "invalid value"))]
         last = parse_line((wrong or lines or [""])[-1])
         return f"{name} {cluster.processes[name].state_text}{': ' + last.text if last else ''}"
+
+
+def _ignore(_command: str) -> None:
+    """Takes the commands of a restore, which a test does not show."""
 
 
 def _command_of(program: str | Path | Sequence[str]) -> tuple[str, ...]:

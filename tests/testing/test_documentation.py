@@ -58,7 +58,7 @@ def test_an_option_runs_the_fixtures_on_the_real_etcd(tmp_path):
     options = [f"--etcd-program={real_binary('etcd')}"]
     code, output = run(tmp_path, *with_fixtures, WHICH_PROGRAM, options=options)
     assert code == 0, output
-    assert "4 passed, 1 skipped" in output
+    assert "4 passed, 2 skipped" in output
 
 
 def test_a_missing_program_is_named(tmp_path):
