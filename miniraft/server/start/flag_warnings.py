@@ -48,6 +48,11 @@ async def warn_of_flags(node: Node, config: ServerConfig, placement: Placement, 
         _warn_of_dropped(member, config)
     if not others or len(member.cluster.members()) > 1 or is_forced:
         await warn_of_move(node, config)
+    elif placement.ignores_flags_at_restart and member.cluster.removed_ids():
+        # It is alone on purpose, as after a forced start, so no advice may suggest giving up its data.
+        await warn_of_move(node, config)
+        names = ", ".join(other.name for other in others)
+        log.event("info", f"this is the only member left; to add {names}, see {ADD_RECIPE}")
     elif placement.ignores_flags_at_restart:
         _warn_of_left_out(others, await remedy_for_move(node, config))
     else:

@@ -437,17 +437,19 @@ def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
 
 
 @pytest.mark.real_time
-def test_a_restart_after_the_flag_warns_that_the_other_initial_members_are_left_out(tmp_path, logged):
-    def warnings():
-        return [fields["fix"] for _, message, fields in logged if "holds a cluster of one" in message]
+def test_a_restart_after_the_flag_names_the_other_initial_members_without_a_warning(tmp_path, logged):
+    def notes():
+        return [(level, message) for level, message, _ in logged if "only member left" in message]
 
     async def scenario():
         m1 = await formed(tmp_path)
         m1.close(await forced(m1))
         server = await start_server(m1.config)
-        await eventually(warnings)
+        await eventually(notes)
         await server.stop()
-        assert f"member add m2 --learner --peer-urls={m1.urls['m2']}" in warnings()[0]
+        ((level, message),) = notes()
+        assert (level, "to add m2" in message) == ("info", True)
+        assert "empty cluster" not in str(logged)
 
     asyncio.run(scenario())
 
