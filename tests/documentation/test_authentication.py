@@ -72,19 +72,20 @@ def test_the_steps_turn_it_on_change_a_password_and_turn_it_off(tmp_path, server
         follow(transcripts("Authentication"), tmp_path, address)
         assert not succeeds("etcdctl-py get /other")
 
-        *preparing, deleting, checking = transcripts("Change an application's password")
-        follow(preparing, tmp_path, address)
+        assert succeeds("etcdctl-py --user root user add shop-2")
+        assert succeeds("etcdctl-py --user root user grant-role shop-2 shop")
         assert succeeds("etcdctl-py put /shop/a 1 --user shop")
+        follow(transcripts("Change an application's password"), tmp_path, address)
         assert succeeds("etcdctl-py del /shop/a --user shop-2")
-        follow([deleting, checking], tmp_path, address)
         assert not succeeds("etcdctl-py get /shop/a --user shop")
 
         assert succeeds(recipe("security.md", "auth disable"))
         assert succeeds("etcdctl-py get /other")
 
 
+@pytest.mark.parametrize("has_client_urls", [True, False], ids=["own URLs", "default URLs"])
 @pytest.mark.parametrize("server", ["miniraft", "etcd"])
-def test_a_lost_root_password_is_replaced(tmp_path, server):
+def test_a_lost_root_password_is_replaced(tmp_path, server, has_client_urls):
     with member(tmp_path, server) as address:
         for command in ("user add root:lost", "auth enable"):
             assert run(f"etcdctl-py {command}", tmp_path, address).returncode == 0
@@ -93,6 +94,8 @@ def test_a_lost_root_password_is_replaced(tmp_path, server):
     (flags,) = (block.text for block in BLOCKS if block.heading == LOST_PASSWORD and block.kind == "text")
     flags = flags.replace("127.0.0.1:2379", address).replace("root-login", str(tmp_path / "root-login"))
     usual = member_flags("m1", tmp_path / "data", f"http://{address}", f"http://127.0.0.1:{free_port()}")
+    if not has_client_urls:
+        usual = [flag for flag in usual if "-client-urls=" not in flag]
     process = launch([*PROGRAMS[server](), *usual, *flags.split()], tmp_path / "temporary.log")
     try:
         until(lambda: "ready to serve client requests" in (tmp_path / "temporary.log").read_text())

@@ -182,6 +182,8 @@ class Typist:
             self._occupy(words, (" leads in term ",), b"q")
         elif _MEMBER.match(words):
             self._occupy(words, _READY, b"\x03")
+        elif words.startswith("miniraft open "):
+            self._occupy(words, ("Serving read-only",), b"\x03")
         elif words.startswith("curl -sSN "):
             self._occupy(words, ('"events"',), b"\x03")
         elif _WATCHER.match(words):

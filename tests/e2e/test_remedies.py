@@ -7,6 +7,9 @@ import asyncio
 import re
 import shlex
 import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -170,6 +173,31 @@ def test_the_manual_recovers_from_quorum_loss(running):
         running.add(member, survivor)
         running.write(member)
     running.check_health()
+    assert "empty cluster" not in survivor.log()
+
+
+def test_the_manual_restores_a_backup_and_the_cluster_keeps_its_id(operator):
+    operator.flags = ("--initial-cluster-token=our-own",)
+    operator.start()
+    first = operator.members[0]
+    operator.write(first)
+    cluster_id = first.status().header.cluster_id
+    operator.etcdctl(first, "snapshot", "save", "s.db")
+    operator.stop()
+    line = recipe("recovery.md", 'etcdutl-py snapshot restore "$BACKUP"')
+    shared = {"PATH": Path(sys.executable).parent, "BACKUP": "s.db", "TOKEN": "our-own"}
+    shared["ALL"] = initial_cluster(*operator.members)
+    for member in operator.members:
+        shutil.rmtree(member.data)
+        own = {"DATA_DIR": member.data, "NAME": member.name, "PEER_URL": member.peer_url}
+        printed = subprocess.check_output(
+            ["/bin/sh", "-c", line], env=shared | own, cwd=operator.directory, stderr=subprocess.STDOUT
+        )
+        assert b"changes to users, passwords and roles" in printed
+        assert b"recovery.md#with-patroni" in printed
+    operator.start()
+    operator.check_health()
+    assert first.status().header.cluster_id == cluster_id
 
 
 def test_a_restore_one_member_at_a_time_and_then_one_member_again(running):

@@ -583,7 +583,8 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     everyone = ",".join(f"{member.name}={member.peer_url}" for member in patient.members)
     for member in patient.members:
         own = {"BACKUP": backup, "DATA_DIR": member.data, "NAME": member.name, "PEER_URL": member.peer_url}
-        subprocess.run(["/bin/sh", "-c", line], env=own | {"ALL": everyone}, check=True, timeout=60)
+        shared = {"ALL": everyone, "TOKEN": "a-new-one"}
+        subprocess.run(["/bin/sh", "-c", line], env=own | shared, check=True, timeout=60)
         member.start()
     found = until(lambda: patient.run("get", "kept", "--print-value-only").out, "the restored cluster")
     assert (found, patient.client.put("next", "").revision > revision) == (b"1\n", True)

@@ -275,7 +275,8 @@ def test_forcing_has_numbered_steps_that_name_the_lost_members():
     facts = cluster(member(1, leader=0), lost="n2,n3")
     del facts.answering[1:]
     text = "\n".join(_lines(judge(facts), []))
-    assert re.findall(r"^  (\d+)\. [A-Z]", text, re.MULTILINE) == [str(number) for number in range(1, 11)]
+    assert re.findall(r"^  (\d+)\. [A-Z]", text, re.MULTILINE) == [str(number) for number in range(1, 13)]
+    assert text.index("#with-patroni") < text.index("--force-new-cluster") < text.index("users, passwords")
     assert re.findall("member add (.*)", text) == [
         f"n{n} --learner --peer-urls=http://n{n}:2380" for n in (2, 3)
     ]
