@@ -103,6 +103,7 @@ class _Command:
         self._rule = SignalRule(process.pid)
         self._processes: set[int] = set()  # those that are killed if `lock` ends now
         self._has_exited = False
+        self._exited_at = 0.0
         self._ignored_earlier: dict[int, set[int]] = {}  # the signals, by process
         self._next_look_seconds = 0.0
         self._remember({process.pid})
@@ -124,7 +125,7 @@ class _Command:
             return False
         self._rule.command_ended(self.exit_code)
         running = self._refresh()
-        process_tree.send(*self._rule.tell_the_unaware(running))
+        process_tree.send(*self._rule.tell_the_unaware(running, clock() - self._exited_at))
         self._remember(self._rule.awaited(running))
         return not self._processes
 
@@ -157,9 +158,10 @@ class _Command:
         sent_to_group = self._helpers.listener.take_signals() if self._helpers else set()
         running = self._refresh()
         in_group = frozenset(filter(process_tree.is_in_our_group, running))
+        in_session = set(filter(process_tree.is_in_our_session, running))
         for number in numbers:
             group = self._reach_of(number, in_group) if number in sent_to_group else GroupSignal()
-            process_tree.send(*self._rule.pass_on(number, running, group, in_group))
+            process_tree.send(*self._rule.pass_on(number, running, group, in_session))
 
     def _reach_of(self, number: int, in_group: frozenset[int]) -> GroupSignal:
         """Returns what a signal to the process group has done."""
@@ -193,6 +195,7 @@ class _Command:
             self._remember({self._process.pid, *filter(process_tree.exists, children)})
             return
         self._has_exited = True
+        self._exited_at = clock()
         self._remember(self._processes - {self._process.pid})
         self._console.pass_on(*output)
 

@@ -69,6 +69,14 @@ def is_in_our_group(process: int) -> bool:
         return False
 
 
+def is_in_our_session(process: int) -> bool:
+    """Whether a process is in this one's session, which a daemon is not."""
+    try:
+        return os.getsid(process) == os.getsid(0)
+    except (ProcessLookupError, PermissionError):
+        return False
+
+
 def ignored_in_our_group() -> dict[int, set[int]]:
     """Returns the signals that each process of this one's group ignores. Only Linux tells."""
     ignored = {}

@@ -9,8 +9,10 @@ For example, Ctrl-C ends the shell of `sh -c 'upload & convert'` at once. `conve
 so it is left to clean up. But a background job ignores Ctrl-C, so `upload` gets SIGTERM. The lock is released
 when both have ended.
 
-After `kill` to `lock` alone, a script may pass the signal on to its worker itself, and exit with 0 while the
-worker is still cleaning up. `lock` cannot see that signal, so it sends the worker none, but waits for it.
+A script that handles a request to end, and exits with 0, may leave workers that have not heard of it. After
+`trap 'kill $!; exit 0' TERM` the worker is cleaning up, whereas after `trap 'exit 0' TERM` it would run for
+ever. `lock` cannot see which it is. So it waits for such workers, and sends SIGTERM to those that still run
+after `WORKERS_GRACE_SECONDS`.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ _REQUESTS_TO_STOP = {
     number for number in signal.Signals if number.name in ("SIGINT", "SIGQUIT", "SIGTERM", "SIGHUP")
 }
 _REQUESTS_TO_END = {number for number in _REQUESTS_TO_STOP if number.name != "SIGHUP"}  # which also reloads
+WORKERS_GRACE_SECONDS = 5.0  # half of the time after which `docker stop` would kill them
 
 
 class Sending(NamedTuple):
@@ -59,14 +62,15 @@ class SignalRule:
         self._workers: set[int] = set()  # those to which the command may have passed on a request to end
 
     def pass_on(
-        self, number: int, running: Mapping[int, int], group: GroupSignal, in_group: Set[int]
+        self, number: int, running: Mapping[int, int], group: GroupSignal, in_session: Set[int]
     ) -> Sending:
         """Returns what to send for a signal that `lock` has got. `group` is empty if only `lock` has.
 
-        `in_group` are the processes in the process group of `lock`, which a daemon leaves.
+        `in_session` are the processes in the session of `lock`, which a daemon leaves. A worker may have a
+        process group of its own, as under `timeout`.
         """
         if self._exit_code is None and number in _REQUESTS_TO_END:
-            self._workers |= in_group - (group.reached - group.ignoring)
+            self._workers |= in_session - (group.reached - group.ignoring)
         if self._exit_code is None:
             sending = Sending(({self._command} & running.keys()) - group.reached, number)
         elif number in _REQUESTS_TO_STOP and number != signal.SIGTERM:  # the user insists
@@ -88,9 +92,10 @@ class SignalRule:
             return set(running)
         return self._stopping(running) | family_of(self._workers, running)
 
-    def tell_the_unaware(self, running: Mapping[int, int]) -> Sending:
+    def tell_the_unaware(self, running: Mapping[int, int], seconds_since_exit: float) -> Sending:
         """Returns the SIGTERM for those awaited processes that nothing else is going to stop."""
-        unaware = running.keys() - self._stopping(running) if self._is_interrupted else set()
+        is_due = self._is_interrupted or seconds_since_exit >= WORKERS_GRACE_SECONDS
+        unaware = self.awaited(running) - self._stopping(running) if is_due else set()
         self._heard[signal.SIGTERM] |= unaware
         return Sending(unaware, signal.SIGTERM)
 

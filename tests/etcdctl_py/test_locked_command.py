@@ -210,6 +210,18 @@ def test_a_cleanup_gets_one_signal_and_holds_the_lock(etcd, tmp_path, launcher, 
     assert (run.out.decode().splitlines()[1:], is_held) == ([f"got {name}"], True)
 
 
+@pytest.mark.slow
+@needs_linux("only Linux lets a process adopt orphans")
+@pytest.mark.parametrize("job", ["sleep 600", "timeout 600 sleep 600"])
+def test_a_script_that_exits_with_0_in_its_trap_leaves_no_worker_and_no_lock(etcd, tmp_path, job):
+    script = f"trap 'exit 0' TERM; {job} & sleep 0.5; echo $! working; {LOOP}"
+    with working(tmp_path, etcd.endpoint, script) as (run, processes):
+        run.process.terminate()
+        assert run.process.wait(PATIENCE_SECONDS) == 0
+        assert not with_descendants(processes)
+    assert not etcd.client.get_range(prefix(tmp_path.name))
+
+
 def test_a_daemon_outlives_a_command_that_has_handled_a_signal(etcd, tmp_path):
     script = f"trap 'echo reloaded' HUP; trap 'exit 0' ALRM; sleep 120 & echo $$ $! working; {LOOP}"
     with working(tmp_path, etcd.endpoint, script) as (run, _):

@@ -5,7 +5,7 @@ from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2
 
 import pytest
 
-from etcdctl_py.signal_rule import GroupSignal, SignalRule
+from etcdctl_py.signal_rule import WORKERS_GRACE_SECONDS, GroupSignal, SignalRule
 
 LOCK, COMMAND, WORKER, BACKGROUND_JOB, DAEMON, CLEANUP = range(1, 7)
 REQUESTS_TO_STOP = [SIGINT, SIGQUIT, SIGTERM, SIGHUP]
@@ -34,7 +34,7 @@ class Job:
             ignoring = reached & {BACKGROUND_JOB} if number in (SIGINT, SIGQUIT) else frozenset()
             group = GroupSignal(reached, ignoring)
             self._deliver(reached - ignoring, number)
-        self._deliver(*self._rule.pass_on(number, self.running, group, self.running.keys() - self._outside))
+        self._deliver(*self._rule.pass_on(number, self.running, group, self.running.keys() - {DAEMON}))
 
     def end(self, process, exit_code=0):
         """Ends a process. Returns those for which the lock is then held."""
@@ -42,8 +42,11 @@ class Job:
         self.running |= {child: LOCK for child, parent in self.running.items() if parent == process}
         if process == COMMAND:
             self._rule.command_ended(exit_code)
+        return self.wait(0)
+
+    def wait(self, seconds):
         for _ in range(2):  # `lock` asks again and again
-            self._deliver(*self._rule.tell_the_unaware(self.running))
+            self._deliver(*self._rule.tell_the_unaware(self.running, seconds))
         return self._rule.awaited(self.running)
 
     def _deliver(self, receivers, number):
@@ -133,6 +136,28 @@ def test_so_is_a_background_job_that_has_ignored_the_keyboard(number):
     job.signal(number, to_group=True)
     assert job.end(COMMAND, 0) == {BACKGROUND_JOB}
     assert job.got == {COMMAND: [number]}
+
+
+@each_of([SIGINT, SIGQUIT, SIGTERM])
+@each_arrival
+def test_a_worker_that_has_not_ended_after_the_grace_period_gets_one_sigterm(number, to_group):
+    """As with `trap 'exit 0' TERM; timeout 1h worker & wait`."""
+    job = Job(WORKER, DAEMON, outside_the_group=(WORKER, DAEMON))
+    job.signal(number, to_group)
+    job.end(COMMAND, 0)
+    assert job.wait(WORKERS_GRACE_SECONDS - 0.1) == {WORKER}
+    assert job.got == {COMMAND: [number]}
+    assert job.wait(WORKERS_GRACE_SECONDS) == {WORKER}
+    assert job.got == {COMMAND: [number], WORKER: [SIGTERM]}
+
+
+@each_of(REQUESTS_TO_STOP)
+def test_a_worker_that_has_heard_the_signal_may_clean_up_for_as_long_as_it_needs(number):
+    job = Job(WORKER)
+    job.signal(number, to_group=True)
+    job.end(COMMAND, 0)
+    assert job.wait(3600) == {WORKER}
+    assert job.got[WORKER] == [number]
 
 
 def test_a_background_job_outlives_a_command_that_has_only_been_asked_to_reload():
