@@ -86,9 +86,12 @@ def test_the_client_leaves_a_member_that_is_cut_off():
 
 
 @contextlib.contextmanager
-def voter_and_learner(directory):
+def voter_and_learner(directory, etcd=None):
     with Processes(directory) as processes:
         voter, learner = processes.new("voter"), processes.new("learner")
+        if etcd:
+            voter.launcher = learner.launcher = (etcd,)
+            voter.program = learner.program = ()
         voter.start(initial_cluster(voter))
         addition = pb.MemberAddRequest(peerURLs=[learner.peer_url], isLearner=True)
         voter.call("Cluster/MemberAdd", addition, pb.MemberAddResponse)
@@ -117,6 +120,25 @@ def test_a_learner_is_saved_like_any_member_while_it_has_a_leader(tmp_path, monk
         voter.process.wait()
         monkeypatch.setattr("miniraft.cli.snapshots._MAX_CONFIRMATION_SECONDS", 0.3)
         assert ours("snapshot", "save", str(file)).code == 5
+
+
+@pytest.mark.programs
+def test_a_backup_does_not_wait_for_a_learner_of_etcd(tmp_path):
+    with voter_and_learner(tmp_path, real_binary("etcd")) as (voter, learner):
+        flags = (f"--endpoints={voter.client},{learner.client}", "--command-timeout=1h")
+        done = run_ours(*flags, "backup", str(tmp_path / "backups"))
+    assert (done.code, "Warning" in done.error_text) == (0, False), done.error_text
+
+
+def test_a_backup_logs_in_at_the_voter_wherever_the_learner_is_listed(tmp_path):
+    with voter_and_learner(tmp_path) as (voter, learner):
+        for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+            assert run_ours("--endpoints", voter.client, *words.split()).code == 0
+        for endpoints in (f"{voter.client},{learner.client}", f"{learner.client},{voter.client}"):
+            done = run_ours(
+                "--endpoints", endpoints, "--user=root:secret", "backup", str(tmp_path / "backups")
+            )
+            assert (done.code, voter.client.encode() in done.out) == (0, True), done.error_text
 
 
 def test_the_advice_for_a_learner_changes_no_address(tmp_path):
