@@ -8,15 +8,16 @@ members: whoever does passes it an `Offer` of commands. `web/session.py` and `mo
 contract with the web UI. The key browser ("Keys") bypasses the model: `keys/` reads with the client, in a
 thread, a bounded amount for each request.
 
-In the web UI, the introduction is data (`screens.js`). Each step lists the marks that the picture draws, and
-the legend has just those (`lesson.js`). The values beside the members are read from each member's own data
-(`copies.js`), and the slow election is played from their records (`slow-election.js`).
+In the web UI, the lessons are data (`introduction.js`, `scenarios.js`), and `guide.js` leads through all of
+them. The picture and its legend have only the marks and keys of the step that is shown (`staging.js`). The
+values beside the members are read from each member's own data (`copies.js`), and the introduction's slow
+election is played from their records (`slow-election.js`).
 
 What the web UI shows, beyond its legends:
 
 - Green, amber and red mean that the cluster can lose a member, can lose none, or takes no puts.
 - For a minute after an election, the sentence above the members says why the leader campaigned, and who voted
-  for it.
+  for it. In a lesson, the step says that instead.
 - For a minute after a write, the line under the members has its path and age. A successful write is hidden
   while puts fail.
 - In "Logs compared", the colour is the write's term. `del range` deletes several keys, from the one shown, as
@@ -24,7 +25,7 @@ What the web UI shows, beyond its legends:
 - The timeline has the roles, the partitions and the committed writes of all clients. Its rows "OK" and
   "no OK" appear with the page's first put or get, because it sees no other client's answers.
 
-A scenario keeps its place after a reload. If the learner stops the wrong member or cuts the wrong link, the
+A lesson keeps its place after a reload. If the learner stops the wrong member or cuts the wrong link, the
 step says what differs, and shows the command that leads back. If a slip cannot be taken back, as when a
 member has caught up on a write that it was meant to miss, the scenario asks to begin again. The page cannot
 see a get or a refused put in a terminal, so such a step also has the button "I typed it".

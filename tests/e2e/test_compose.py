@@ -344,7 +344,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
         page.set_default_timeout(2000 * PATIENCE_SECONDS)
         until(lambda: _opens(page, healthy.page_url), "the page")
         wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
-        wait_for_text(page, "#introduction", "Start the introduction")
+        wait_for_text(page, "#guide", "Start the introduction")
         open_panels(page)
 
         old = healthy.wait_leader()

@@ -17,7 +17,7 @@ from tests.support.free_ports import free_ports
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, components, is_running, require_kubernetes
 from tests.support.local_cluster import ENVIRONMENT, ROOT, miniraft, running, status
 from tests.support.requirements import needs_linux, require
-from tests.support.scenarios import prepare_scenario, run_scenario, titles, type_step
+from tests.support.scenarios import count_steps, open_step, prepare_scenario, run_scenario, titles, type_step
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
@@ -204,8 +204,8 @@ def test_a_scenario_of_the_page_is_completed_by_typing(lab, words):
         page.locator("[data-node=node3]").wait_for()
         (title,) = wait(lambda: [title for title in titles(page) if words in title])
         prepare_scenario(page, title)
-        for index in range(page.locator(".steps > li").count()):
-            lines = " ".join(page.locator(".steps > li.next .line code").all_text_contents())
+        for index in range(count_steps(page)):
+            lines = " ".join(open_step(page, index))
             seen = type_step(page, index, lab.shell.run)
             if re.search("cluster (kill|restart|topology external)", lines):
                 assert "typed in a terminal" not in seen

@@ -9,11 +9,11 @@ def run_introduction(page, look=lambda _step, _when: None):
     Calls `look` with the step's number and "before" or "after" its action; in the slow motion of an
     election also with "silence" and "candidate".
     """
-    button, result = page.locator("#introduction .do"), page.locator("#introduction .result")
+    button, result = page.locator("#guide .do"), page.locator("#guide .result")
     said, label = {}, ""
     button.filter(has_text="Start the introduction").click()
-    while label != "Finish":
-        title, step = page.locator("#introduction h3").inner_text(), len(said) + 1
+    while not label.startswith("Next: "):
+        title, step = page.locator("#guide h3").inner_text(), len(said) + 1
         _wait_for(page, _READY_OR_PREPARING)
         look(step, "before")
         _wait_for(page, _PRESSED_OR_SEEN)
@@ -28,10 +28,10 @@ def run_introduction(page, look=lambda _step, _when: None):
     return said
 
 
-_SEEN = "part('.result').textContent"
+_SEEN = "part('.step.seen')"
 # Presses what the web UI offers to prepare a screen.
 _READY_OR_PREPARING = """
-    part(".note").textContent ? part(".do").click() : part(".do").ariaDisabled === "false"
+    part(".repair").checkVisibility() ? part(".do").click() : part(".do").ariaDisabled === "false"
 """
 _PRESSED_OR_SEEN = f"""
     {_SEEN} || (({_READY_OR_PREPARING}) && (part(".do").click(), true))
@@ -41,11 +41,11 @@ _PRESSED_OR_SEEN = f"""
 def _wait_for(page, condition):
     """`part` is an element of the introduction's card. Fails if the card reports a failure."""
     script = f"""() => {{
-        const part = (selector) => document.querySelector(`#introduction ${{selector}}`);
-        return part(".bad").textContent || ({condition});
+        const part = (selector) => document.querySelector(`#guide ${{selector}}`);
+        return part("> .bad").textContent || ({condition});
     }}"""
     page.wait_for_function(script, polling=100)
-    assert page.locator("#introduction .bad").text_content() == ""
+    assert page.locator("#guide > .bad").text_content() == ""
 
 
 _SHOWN = """() => {
@@ -68,10 +68,11 @@ _SHOWN = """() => {
         seats: text("#majority").replace(/\\s+/g, " "),
         sizes: text("#sizes").replace(/\\s+/g, " "),
         covered: all("#picture :is(.copy, .answer, .sum) > rect").filter(isOnAMember).length,
-        isResultCovered: box("#introduction .result").bottom > box("#introduction .buttons").top + 1,
+        isResultCovered: box("#guide .result").bottom > box("#guide .buttons").top + 1,
         votes: text(".ballot title, .ballot text"),
-        isInView: isInView(box("#stage")) && isInView(box("#introduction .do"))
-            && (innerWidth > 900 || box("#stage").bottom <= box("#introduction .do").top),
+        stage: box("#stage").toJSON(),
+        isInView: isInView(box("#stage")) && isInView(box("#guide .do"))
+            && (innerWidth > 900 || box("#stage").bottom <= box("#guide .do").top),
     };
 }"""
 # Notes what is drawn without being in the legend, and each stage of the election.
@@ -114,6 +115,8 @@ def check_introduction(page):
         assert shown["isInView"], f"the picture and the button of step {step}"
         assert not shown["isResultCovered"], f"the buttons cover the result of step {step}"
         assert not shown["covered"], f"a label covers a member in step {step}"
+    if page.viewport_size["width"] > 900:
+        assert all(shown["stage"] == before[1]["stage"] for shown in (*before.values(), *after.values()))
     _check_copies(before, after)
     _check_refusals(before, after)
 

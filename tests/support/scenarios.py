@@ -4,24 +4,33 @@ import pytest
 
 from tests.support.browser import open_panels
 
+# Presses what the web UI offers to prepare the cluster.
 _PREPARED = """() => {
-    const shown = (selector) => [...document.querySelectorAll(selector)].find((one) => one.checkVisibility());
-    const button = shown("#guide .repair button.do:enabled");
-    return shown("#guide .steps") ? "ready" : button && (shown("#guide .repair .bad") ? "failed" : "prepare");
+    const part = (selector) => document.querySelector(`#guide ${selector}`);
+    if (part("> .bad").textContent) return "failed";
+    if (part(".do").textContent === "Start") return "ready";
+    part(".do").click();
+}"""
+# Goes on from the cover, or from the result of the step before. Returns the step once it asks for its action:
+# it shows nothing while the members are not yet in the state that it needs.
+_OPEN = """(index) => {
+    const [step, button] = [".step", "#guide .do"].map((selector) => document.querySelector(selector));
+    if (!step) return false; // the page is still loading
+    if (step.dataset.index < index && /^(Start|Next)$/.test(button.textContent)) button.click();
+    return step.dataset.index == index && !step.matches(".astray") && step;
 }"""
 # In one go, because the web UI disables its buttons whenever it lacks news.
-_PRESSED = """(index) => {
-    const button = document.querySelectorAll(".steps > li")[index].querySelector("button.do:enabled");
-    return button?.checkVisibility() && (button.click(), true);
-}"""
-
-# In one go, because a step shows nothing while the members are not yet in the state that it needs.
-_ASKED = """(index) => {
-    const step = document.querySelectorAll(".steps > li")[index];
-    const lines = [...step.querySelectorAll(".line code")].map((code) => code.textContent);
-    const isShown = step.matches(".next:not(.astray)") && step.checkVisibility();
-    return isShown && [lines, step.querySelector(".typed-it").checkVisibility()];
-}"""
+# A step without an action has no button.
+_PRESSED = f"""(index) => {{
+    const step = ({_OPEN})(index);
+    const button = document.querySelector("#guide .do[aria-disabled=false]");
+    return step && (step.matches(".seen") || (button && (button.click(), true)));
+}}"""
+_ASKED = f"""(index) => {{
+    const step = ({_OPEN})(index);
+    const lines = step && [...step.querySelectorAll(".line code")].map((code) => code.textContent);
+    return step && [lines, step.querySelector(".typed-it").checkVisibility()];
+}}"""
 
 
 def titles(page):
@@ -30,14 +39,27 @@ def titles(page):
     return page.locator("#scenario option:not([value=introduction])").all_text_contents()
 
 
-def prepare_scenario(page, title):
+def prepare_scenario(page, title, *, start=True):
     """Chooses a scenario, and has the web UI give the cluster what that needs."""
     page.locator("#scenario").select_option(label=title)
-    while (state := page.wait_for_function(_PREPARED, polling=200).json_value()) != "ready":
-        assert state != "failed", page.locator("#guide").inner_text()
-        page.locator("#guide .repair button.do").evaluate(
-            "(button) => button.click()"
-        )  # it may be gone by now
+    state = page.wait_for_function(_PREPARED, polling=200).json_value()
+    assert state == "ready", page.locator("#guide").inner_text()
+    if start:
+        open_step(page, 0)
+
+
+def count_steps(page):
+    return page.locator(".dots button").count()
+
+
+def open_step(page, index):
+    """Goes on to a step, and returns the lines that it shows."""
+    return page.wait_for_function(_ASKED, arg=index, polling=100).json_value()[0]
+
+
+def result_of(page, index):
+    """Waits until the web UI has observed the expected result of a step, and returns its words."""
+    return page.locator(f".step.seen[data-index='{index}'] .result").inner_text()
 
 
 def press_step(page, index):
@@ -51,9 +73,7 @@ def run_step(page, index):
 
     try:
         press_step(page, index)
-        return (
-            page.locator(".steps > li").nth(index).and_(page.locator(".seen")).locator("p.seen").inner_text()
-        )
+        return result_of(page, index)
     except TimedOut:
         open_panels(page)
         page.wait_for_timeout(2000)  # until they are drawn
@@ -67,7 +87,7 @@ def run_scenario(page, title, after_step=lambda: None):
     """Returns what the web UI has observed after each step. Fails if one lacks its expected result."""
     prepare_scenario(page, title)
     observed = []
-    for index in range(page.locator(".steps > li").count()):
+    for index in range(count_steps(page)):
         observed.append(run_step(page, index))
         after_step()
     return observed
@@ -78,12 +98,11 @@ def type_step(page, index, type_line):
 
     `type_line` runs one line. If the web UI says that it cannot see a command, this presses "I typed it".
     """
-    step = page.locator(".steps > li").nth(index)
     lines, leaves_no_trace = page.wait_for_function(_ASKED, arg=index, polling=100).json_value()
     for line in lines:
         type_line(line)
     if leaves_no_trace:
-        step.get_by_role("button", name="I typed it").click()
+        page.get_by_role("button", name="I typed it").click()
     elif not lines:
         press_step(page, index)
-    return step.and_(page.locator(".seen")).locator("p.seen").inner_text()
+    return result_of(page, index)

@@ -23,14 +23,14 @@ import { ballotsOf, whyWords } from "./election.js";
 import { firstElection } from "./first-election.js";
 import { placeFlagWords } from "./flags.js";
 import { linesOf } from "./instructions.js";
+import { STEPS } from "./introduction.js";
 import { latestKeys } from "./latest-keys.js";
 import { majorities } from "./majorities.js";
 import { canBeStarted, offerWords, preparation } from "./preparation.js";
 import { layOut, letterSizes } from "./ring.js";
 import { scenarios } from "./scenarios.js";
-import { SCREENS } from "./screens.js";
 import { lastingChange, situationOf, wayBack } from "./situation.js";
-import { wholeStepsHeight } from "./step-list.js";
+import { stagingOf } from "./staging.js";
 import { hasEffect } from "./typed.js";
 import { isCurrent } from "./way.js";
 const given = JSON.parse(process.argv[2]);
@@ -303,7 +303,7 @@ def test_only_the_members_that_stay_must_run_for_a_change_of_the_size(evaluate, 
     ],
 )
 def test_the_action_of_a_step_may_be_done_early(evaluate, records, is_early):
-    screen = "SCREENS.find(({ title }) => title === 'The leader fails')"
+    screen = "STEPS.find(({ say }) => say === 'The leader fails')"
     old = evaluate(
         f"doneEarly({screen}, now, history, cluster, 0)?.before.leader.name", [*healthy(), *records]
     )
@@ -315,7 +315,7 @@ def test_the_action_of_a_step_may_be_done_early(evaluate, records, is_early):
     [(["n3", "n4"], []), (["n1", "n4"], []), (["n4"], ["n2"]), (["n2"], ["n1"]), (["n2", "n3", "n4"], None)],
 )
 def test_any_two_of_four_members_may_fail(evaluate, failed, left):
-    screen = "SCREENS.find(({ title }) => title === 'Two of four fail')"
+    screen = "STEPS.find(({ say }) => say === 'Two of four fail')"
     early = f"doneEarly({screen}, now, history, cluster, 0)"
     records = [*healthy(4), *(gone(name, "closed") for name in failed)]
     assert evaluate(f"{early}?.left.map(({{ member }}) => member)", records, 4) == left
@@ -414,13 +414,11 @@ def logs_of(keys, uncommitted=0):
         pytest.param(logs_of(["greeting", "name"])[-1:], {}, "name", id="from before the viewer started"),
         pytest.param(logs_of(["greeting", "name"], 1), {}, "greeting", id="not committed"),
         pytest.param(logs_of(["greeting", "name"]), {"mayReadAll": False}, "greeting", id="with --no-keys"),
-        pytest.param(logs_of(["a", "b"]), {"lessonActions": [{"key": "a"}]}, "a", id="a lesson's"),
-        pytest.param(logs_of(["a", "b"]), {"lessonActions": [{"key": "c"}]}, "b", id="not yet a lesson's"),
         pytest.param(logs_of(["greeting", *"abcdef"]), {}, "greeting", id="a busy cluster"),
     ],
 )
 def test_the_members_show_the_latest_key_of_any_client(evaluate, records, interest, key):
-    interest = {"mayReadAll": True, "named": ["greeting"], "lessonActions": []} | interest
+    interest = {"mayReadAll": True, "named": ["greeting"]} | interest
     assert evaluate(f"latestKeys(history, now, 1000, 1, {json.dumps(interest)})", [*healthy(), *records]) == [
         key
     ]
@@ -443,11 +441,18 @@ def test_five_members_fill_the_picture_of_a_laptop(evaluate, height):
 
 
 @pytest.mark.parametrize(
-    ("heights", "most", "height"),
-    [([500, 400, 350, 150], 0, 350), ([500, 420, 150], 570, 420), ([500, 420, 150], 0, None)],
+    ("actions", "keys", "marks"),
+    [
+        ([{"operation": "put", "key": "fruit"}], ["fruit"], "follows copy entry way"),
+        ([{"write": True}], ["counter"], "follows copy entry way"),
+        ([{"operation": "get", "key": "fruit"}], ["fruit"], "follows copy"),
+        ([{"post": "/partition"}], ["colour"], "follows copy rift"),
+        ([{"command": "kill"}, {"write": True}], ["counter"], "follows copy behind entry way"),
+    ],
 )
-def test_the_list_of_steps_begins_with_a_whole_step(evaluate, heights, most, height):
-    assert evaluate(f"wholeStepsHeight({heights}, 380, {most})") == height
+def test_the_picture_has_the_keys_and_marks_of_the_step(evaluate, actions, keys, marks):
+    steps = [{"step": {}, "actions": each} for each in ([{"operation": "put", "key": "colour"}], actions)]
+    assert evaluate(f"stagingOf({json.dumps(steps)})") == {"keys": keys, "marks": marks.split()}
 
 
 @pytest.mark.parametrize(("cut", "is_typed"), [(2, False), (3, True)])

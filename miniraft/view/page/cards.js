@@ -16,9 +16,9 @@ const heightOf = (rows, font) => rows * (font + 5) + 2 * PADDING;
 
 /**
  * Returns the room that the cards need above and below the members, if there are any.
- * @type {(cards: Card[], frame: {width: number, height: number}) => number | undefined}
+ * @type {(rows: number | undefined, frame: {width: number, height: number}) => number | undefined}
  */
-export const cardRoom = ([card], frame) => card && heightOf(card.rows.length, fontSize(frame)) - 7;
+export const cardRoom = (rows, frame) => rows && heightOf(rows, fontSize(frame)) - 7;
 
 /** @type {(members: number, width: number) => number} */
 export const rowsThatFit = (members, width) =>

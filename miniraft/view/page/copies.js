@@ -91,9 +91,9 @@ export class Copies {
     return asked.every(({ name }) => keys.every((key) => this.of(name, key)));
   }
 
-  /** From now on, what changes is marked. */
+  /** From now on, what changes is marked, until `forgetChanges`. */
   noteChanges() {
-    this.#before = this.#shown;
+    this.#before ??= this.#shown;
   }
 
   forgetChanges() {

@@ -1,4 +1,4 @@
-// Recognises that the learner has done the action of a screen before the introduction asked for it. That is no slip.
+// Recognises that the learner has done the action of a step that stands alone, without its button. That is no slip.
 
 import { preparation } from "./preparation.js";
 import { expecting, followed, lastingChange, situationAt, wayBack } from "./situation.js";
@@ -8,7 +8,10 @@ import { HANDOVER_MS } from "./story.js";
 /** @import { Begins } from "./preparation.js" */
 /** @import { Action, Cluster, Moment } from "./types.js" */
 
-const CHANGES = 4; // to look back over; no screen makes more than two
+/** @typedef {(known: {before: Moment, now: Moment, cluster: Cluster}) => Action[]} Run */
+/** @typedef {{before: Moment, left: Action[]}} Early */
+
+const CHANGES = 4; // to look back over; no step makes more than two
 // A member's end may be reported well after the election that it has caused.
 const LEADS_MS = [1, 500, 1500, 3000, HANDOVER_MS];
 
@@ -35,14 +38,26 @@ function lastReturn({ members }, history, changedAt) {
 }
 
 /**
- * Goes back to when the cluster was last as the screen needs it. If all that has changed since is what the screen's
- * actions would have changed then, returns that moment and those of the actions that are left. Otherwise returns null.
- * @param {{begins: Begins, run: (before: Moment, cluster: Cluster, now: Moment) => Action[]}} screen
+ * If all that has changed since `before` is what the step's actions would have changed then, returns that moment and
+ * those of the actions that are left. Otherwise returns null.
+ * @type {(run: Run, before: Moment, now: Moment, cluster: Cluster) => Early | null}
+ */
+export function doneSince(run, before, now, cluster) {
+  const actions = run({ before, now, cluster });
+  const situation = followed(expecting(situationAt(before), actions), now);
+  // To such a step, a member that is killed instead of paused has failed just as well.
+  const differs = lastingChange({ ...situation, away: {} }, now) || wayBack(situation, now);
+  return !differs && situation.awaited.length < actions.length ? { before, left: situation.awaited } : null;
+}
+
+/**
+ * The same, since the cluster was last as the step needs it.
+ * @param {{begins: Begins, run: Run}} step
  * @param {Moment} now
  * @param {History} history
  * @param {Cluster} cluster
  * @param {number} since earlier changes do not count
- * @returns {{before: Moment, left: Action[]} | null}
+ * @returns {Early | null}
  */
 export function doneEarly({ begins, run }, now, history, cluster, since) {
   for (const changedAt of changeTimes(now, history).filter((time) => time > since)) {
@@ -50,13 +65,8 @@ export function doneEarly({ begins, run }, now, history, cluster, since) {
     /** @type {Moment[]} */
     const earlier = LEADS_MS.map((leadMs) => history.at(Math.max(changedAt - leadMs, earliest)));
     const ready = earlier.filter((moment) => !preparation(begins, moment, cluster));
-    for (const before of ready) {
-      const actions = run(before, cluster, now);
-      const situation = followed(expecting(situationAt(before), actions), now);
-      // To the introduction, a member that is killed instead of paused has failed just as well.
-      const differs = lastingChange({ ...situation, away: {} }, now) || wayBack(situation, now);
-      if (!differs && situation.awaited.length < actions.length) return { before, left: situation.awaited };
-    }
+    const found = ready.map((before) => doneSince(run, before, now, cluster)).find(Boolean);
+    if (found) return found;
     if (ready.length) break;
   }
   return null;

@@ -6,6 +6,7 @@
 import { stands } from "./election.js";
 import { HEAL, partition } from "./network.js";
 import { everybodyFollows, leads } from "./scenarios.js";
+import { ELECTION } from "./staging.js";
 import { hasToldElection, successionOf } from "./story.js";
 
 /** @import { Action, Known, Listed, Moment, Scenario } from "./types.js" */
@@ -64,6 +65,7 @@ export const firstElection = {
     {
       say: () => "Cut every link, so that nobody leads, as in a new cluster.",
       run: (c) => [cutAll(c)],
+      marks: ["follows", "timer", "tally"],
       expect:
         "The leader steps down. The arc around each member is its election timer, which runs out again and again.",
       why: (c) =>
@@ -75,6 +77,7 @@ export const firstElection = {
     {
       say: () => "Heal the network, and watch the timers race.",
       run: () => [HEAL],
+      marks: [...ELECTION, "request"],
       expect: "The member with the shortest arc asks first, and usually wins. Any of them can.",
       why: whyItWon,
       seen: (moment, c) => hasToldElection(moment, c.term, c.history) && everybodyFollows(moment) && leads(moment),

@@ -28,7 +28,7 @@ function verbOf({ command, post, write }) {
 }
 
 /**
- * Returns a label such as "heal the network, start n1 and n2".
+ * Returns a label such as "Heal the network, start n1 and n2".
  * @type {(actions: Action[]) => string}
  */
 export function labelFor(actions) {
@@ -37,7 +37,7 @@ export function labelFor(actions) {
     if (verb === "add") return names.length > 1 ? `add ${names.length} members` : "add a member";
     return `${verb} ${list(names.filter(Boolean))}`.trim();
   });
-  return phrases.join(", ");
+  return phrases.join(", ").replace(/^./, (first) => first.toUpperCase());
 }
 
 export class Instructions {

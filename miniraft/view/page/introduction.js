@@ -1,373 +1,264 @@
-// Offers the introduction, and leads through its screens (screens.js) on the running members.
+// The introduction, as data. Each step has one idea and one action, and says what the members then did.
 
-import { now as clock, post } from "./connection.js";
-import { Copies } from "./copies.js";
-import { html, setAttributes, setText } from "./dom.js";
-import { doneEarly } from "./early.js";
-import { setExplained } from "./glossary.js";
-import { forButton, Instructions, labelFor, linesOf } from "./instructions.js";
-import { closePanel, openPanel, recall, recallProgress, remember, rememberProgress } from "./panels.js";
-import { isPossible, isResizable, preparation, repairs } from "./preparation.js";
-import { SCREENS, USES } from "./screens.js";
-import { expecting, followed, lastingChange, situationAt, wayBack } from "./situation.js";
-import { SlowElection } from "./slow-election.js";
+import { logsAgree } from "./majorities.js";
+import { HEAL, partition } from "./network.js";
+import { COMPOSE_SIZES, isPossible, isResizable, repairs } from "./preparation.js";
+import { kill, pause, put } from "./scenarios.js";
+import { hasToldElection, successionOf } from "./story.js";
+import { list } from "./words.js";
 
-/** @import { History } from "./history.js" */
-/** @import { Lesson, Write } from "./lesson.js" */
-/** @import { Begins } from "./preparation.js" */
-/** @import { Screen } from "./screens.js" */
-/** @import { Situation } from "./situation.js" */
-/** @import { Action, Answer, Cluster, Moment } from "./types.js" */
+/** @import { Copies } from "./copies.js" */
+/** @import { Action, Cluster, Moment, Scenario, Step } from "./types.js" */
 
-/**
- * What the introduction needs of the guide.
- * @typedef {object} Host
- * @property {(actions: Action[], isWanted: () => boolean) => Promise<{answer?: Answer, left: Action[] | null}>} run
- * @property {() => void} clear removes the traces of the last action
- * @property {() => void} changed
- * @property {() => boolean} isWriting whether the picture still shows a write on its way
- * @property {() => void} leave
- */
+export const INTRODUCTION = "Introduction from zero";
+const USES = ["kill", "restart", "pause", "resume", "partition", "key"];
+
+/** @type {(moment: Moment) => string[]} */
+const running = ({ members }) => members.filter(({ status }) => status === "running").map(({ name }) => name);
+/** @type {(moment: Moment) => string[]} */
+const down = ({ members }) => members.filter(({ status }) => status !== "running").map(({ name }) => name);
+/** @type {(moment: Moment) => string} */
+const leaderOf = (moment) => moment.leader?.name ?? running(moment)[0];
+/** @type {(moment: Moment) => string[]} */
+const followers = (moment) => running(moment).filter((name) => name !== leaderOf(moment));
 
 /**
- * @typedef {object} Visit
- * @property {"to do" | "running" | "done" | "seen"} state
- * @property {Moment} [before] the cluster when the screen's own action began
- * @property {number} [since] the time of that
- * @property {Situation} [situation] what the screen needs from then on
- * @property {Write[]} [writes]
- * @property {SlowElection} [election]
- * @property {string} [seen]
- * @property {string} [failure]
+ * Returns two members to fail. Any two teach the same, so those that the user has already failed come first.
+ * @type {(before: Moment, now?: Moment) => string[]}
  */
+const twoToFail = (before, now = before) =>
+  [...new Set([...down(now), followers(before)[0], leaderOf(before)])].slice(0, 2);
 
-const OFFER = -1; // comes before the first screen
-const REDRAW_MS = 80; // while an action has its effects
+/** @type {Record<string, string[]>} */
+const VALUES = { city: ["Oslo", "Lima", "Rome", "Kyiv"], drink: ["tea", "milk", "juice"] };
+const KEYS = Object.keys(VALUES);
+const COPIES = ["copy", "changed"];
 
-export class Introduction {
-  #index = OFFER;
-  /** @type {Visit} */
-  #visit = { state: "to do" };
-  #press = () => {};
-  #timer = 0;
-  #scrolledFor = "";
-  #wentBackAt = 0; // whoever goes back wants to do a step again, and has not done it early
-  /** @type {Lesson | null} */
-  lesson = null;
-
-  /**
-   * @param {HTMLElement} place
-   * @param {Cluster} cluster
-   * @param {Host} host
-   */
-  constructor(place, cluster, host) {
-    this.place = place;
-    this.cluster = cluster;
-    this.host = host;
-    this.#index = this.#keptIndex;
-    this.copies = new Copies(host.changed);
-    this.progress = html("div", { class: "dots", role: "img" });
-    this.title = html("h3");
-    this.idea = html("p", { class: "idea" });
-    this.lacks = html("p", { class: "note" });
-    this.instructions = new Instructions();
-    const { lines, otherwise } = this.instructions;
-    this.seen = html("p", { class: "result" });
-    this.failure = html("p", { class: "bad" });
-    this.button = html("button", { type: "button", class: "do", onclick: () => this.#press() });
-    this.back = html("button", { type: "button", class: "quiet", onclick: () => this.#goBack() }, "back");
-    const skip = () => this.#go(this.#index === OFFER ? Infinity : this.#index + 1);
-    this.skip = html("button", { type: "button", class: "quiet", onclick: skip });
-    place.replaceChildren(
-      this.progress,
-      html("div", { class: "words", "aria-live": "polite" }, this.title, this.idea, this.seen),
-      html("div", { class: "words", role: "status" }, this.lacks, lines, otherwise, this.failure),
-      html("div", { class: "buttons" }, this.button, html("span", { class: "right" }, this.back, this.skip)),
-    );
-  }
-
-  get isPossible() {
-    const { cluster } = this;
-    return isPossible({ uses: USES }, cluster) && (cluster.size === 3 || isResizable(cluster));
-  }
-
-  /** Why it is not offered, if only the size of the cluster is in the way; otherwise "". */
-  get obstacle() {
-    if (this.isPossible || !isPossible({ uses: USES }, this.cluster)) return "";
-    return `The introduction needs three members, and this cluster has ${this.cluster.size}.`;
-  }
-
-  /** Whether this browser has neither finished nor declined it. */
-  get isNew() {
-    return !recall("introduction");
-  }
-
-  /** Whether this tab is in the middle of it, also if it has been reloaded since. */
-  get isUnderWay() {
-    return this.#keptIndex !== OFFER;
-  }
-
-  get #keptIndex() {
-    const kept = recallProgress("step", this.cluster);
-    return this.#screens.findIndex(({ title }) => title === kept);
-  }
-
-  /** @param {Screen} [screen] */
-  #keep(screen) {
-    if (!screen || !this.#hasAsked(screen)) rememberProgress("asked", this.cluster, "");
-    rememberProgress("step", this.cluster, screen?.title ?? "");
-  }
-
-  /**
-   * Whether the screen has already shown its command to type, also if it has begun again since.
-   * @param {Screen} screen
-   */
-  #hasAsked({ title }) {
-    return recallProgress("asked", this.cluster) === title;
-  }
-
-  get #screens() {
-    return SCREENS.filter(({ hasFour }) => !hasFour || isResizable(this.cluster));
-  }
-
-  /** Shows the offer, or begins the present screen again. */
-  open() {
-    this.place.hidden = false;
-    this.#go(this.#index);
-  }
-
-  close() {
-    // Otherwise the user has not left it. A viewer that has just started cannot offer it yet, for example.
-    if (!this.place.hidden && this.isPossible) {
-      remember("introduction", "seen");
-      this.#keep();
-    }
-    this.place.hidden = true;
-    this.#visit = { state: "to do" };
-    this.lesson = null;
-  }
-
-  #goBack() {
-    this.#wentBackAt = clock();
-    this.#go(this.#index - 1);
-  }
-
-  /** @param {number} index */
-  #go(index) {
-    const screens = this.#screens;
-    closePanel(screens[this.#index]?.shows);
-    this.copies.forgetChanges();
-    this.#visit = { state: "to do" };
-    this.#index = index < screens.length ? index : OFFER;
-    if (index >= screens.length) return this.host.leave();
-    const screen = screens[index];
-    this.#keep(screen);
-    setText(this.title, screen?.title ?? "New to etcd?");
-    const offer =
-      `See in ${screens.length} short steps how it keeps data safe when machines fail. ` +
-      "The circles show a live cluster, and you get to break it.";
-    setExplained(this.idea, screen?.idea ?? offer);
-    this.progress.hidden = !screen;
-    this.progress.replaceChildren(...screens.map((_, at) => html("i", { class: at <= index && "reached" })));
-    setAttributes(this.progress, { "aria-label": `Step ${index + 1} of ${screens.length}` });
-    this.back.hidden = index <= 0;
-    setText(this.skip, screen ? "skip" : "no, thanks");
-    openPanel(screen?.shows);
-    if (screen) this.host.clear();
-    this.host.changed();
-  }
-
-  /**
-   * @param {Moment} now
-   * @param {History} history
-   * @param {boolean} usable
-   * @param {Action} [typed] the command that the user has to type
-   */
-  update(now, history, usable, typed) {
-    if (this.#hasSlipped(now)) return this.#go(this.#index); // which updates again
-    const [screen, visit] = [this.#screens[this.#index], this.#visit];
-    const { copies, cluster } = this;
-    const needs = visit.state === "to do" && screen?.begins;
-    const begins = typeof needs === "function" ? needs(now, cluster) : needs;
-    const lacking = begins ? preparation(begins, now, cluster) : null;
-    if (begins && lacking && usable && this.#takeUpEarly(screen, begins, now, history)) return;
-    const actions = lacking ? forButton(lacking.actions, cluster) : (screen?.run?.(now, cluster) ?? []);
-    const isIdle = !lacking && !actions.length && !screen?.writes;
-    this.lesson = screen ? this.#lessonOf(screen, now, history) : null;
-    if (screen && !this.lesson?.time && (visit.state === "done" || (visit.state === "to do" && isIdle))) {
-      this.#observe(screen, now, history);
-    }
-    clearTimeout(this.#timer);
-    const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
-    if (isBusy) this.#timer = setTimeout(this.host.changed, REDRAW_MS);
-    setExplained(this.seen, visit.seen);
-    setText(this.failure, visit.failure);
-    const isSlip = Boolean(lacking?.actions.length || lacking?.lines);
-    setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
-    this.lacks.classList.toggle("slip", isSlip);
-    if (typed && visit.situation && !this.#hasAsked(screen)) rememberProgress("asked", cluster, screen.title);
-    const asked = typed ? [typed] : (lacking?.actions ?? []);
-    const lines = lacking?.lines ?? linesOf(asked, now, cluster);
-    this.instructions.update(lines, asked, now, cluster);
-    this.#scrollToNews();
-    this.skip.hidden = visit.state === "seen";
-    if (screen?.leavesAllUp && visit.state === "seen") {
-      this.#offer("Next, with all members", () => {
-        this.#go(this.#index + 1);
-        this.#run(repairs(now), null, now, history);
-      });
-    } else if (!screen || visit.state === "seen") {
-      const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
-      this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
-    } else if (this.lesson?.time) this.#offer("slow motion …", null);
-    else if (visit.state !== "to do" || (lacking && !actions.length)) {
-      this.#offer(asked.length || lines.length ? "waiting for you …" : "waiting …", null);
-    } else {
-      const press = () => this.#run(actions, lacking ? null : screen, now, history);
-      const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
-      this.#offer(lacking ? capitalised(labelFor(actions)) : screen.label(now, copies), isReady ? press : null);
-      // The user may type that command again without the button, so the screen waits for it again by itself.
-      const isOnlyTyped = actions.length > 0 && !forButton(actions, cluster).length;
-      if (isOnlyTyped && !visit.failure && this.#hasAsked(screen)) this.#press();
-    }
-  }
-
-  /**
-   * Whenever a screen opens, begins its action, or has a new command or result, the page returns to the picture at its
-   * top. From there, it scrolls only as far as it takes to show that command or result.
-   */
-  #scrollToNews() {
-    const parts = [this.instructions.lines, this.seen];
-    const hasBegun = this.#visit.state !== "to do";
-    const news = JSON.stringify([this.#index, hasBegun, ...parts.map((part) => part.textContent)]);
-    const isNew = news !== this.#scrolledFor;
-    this.#scrolledFor = news;
-    if (!isNew || this.#index === OFFER) return;
-    // In a microtask, because the picture's caption is drawn later in this frame.
-    queueMicrotask(() => {
-      scrollTo(0, 0);
-      for (const part of parts) part.scrollIntoView({ block: "nearest" });
-    });
-  }
-
-  /**
-   * Goes on with a screen whose action the user has already begun. Returns whether that is so.
-   * @type {(screen: Screen, begins: Begins, now: Moment, history: History) => boolean}
-   */
-  #takeUpEarly(screen, begins, now, history) {
-    const { run } = screen;
-    if (!run || this.#visit.failure) return false;
-    const early = doneEarly({ begins, run }, now, history, this.cluster, this.#wentBackAt);
-    // The page kills no further member unless its button is pressed.
-    if (!early || forButton(early.left, this.cluster).length) return false;
-    this.#run(run(early.before, this.cluster, now), screen, early.before, history, early.left);
-    return true;
-  }
-
-  /**
-   * Whether anything but the screen's own action has changed the cluster since that began. Its result would then have
-   * another cause than the screen says, or never come. So the screen begins again, which shows the way back.
-   * @param {Moment} now
-   */
-  #hasSlipped(now) {
-    const visit = this.#visit;
-    if (!visit.situation || visit.state === "to do" || visit.state === "seen") return false;
-    visit.situation = followed(visit.situation, now);
-    // To the introduction, a member that is killed instead of paused has failed just as well.
-    const hasOtherMembers = lastingChange({ ...visit.situation, away: {} }, now);
-    return Boolean(hasOtherMembers || wayBack(visit.situation, now));
-  }
-
-  /** @type {(screen: Screen, now: Moment, history: History) => Lesson} */
-  #lessonOf({ marks, keys = [], sizes }, now, history) {
-    const { since = Infinity, writes = [], election } = this.#visit;
-    // A copy changes when the picture's slow entry arrives, not before.
-    const isOnItsWay = writes.length > 0 && marks.includes("entry") && this.host.isWriting();
-    if (!isOnItsWay) this.copies.update(keys, now, history);
-    return {
-      marks,
-      since,
-      sizes,
-      cards: this.copies.cards(keys, now, marks),
-      writes: isOnItsWay ? writes.map(({ action }) => ({ action })) : writes,
-      ...election?.shown(now, clock()),
-    };
-  }
-
-  /**
-   * Sends the screen's writes once the cluster is ready for them, and then waits for its result.
-   * @type {(screen: Screen, now: Moment, history: History) => void}
-   */
-  #observe(screen, now, history) {
-    const visit = this.#visit;
-    const before = visit.before ?? now;
-    if (screen.writes && !visit.writes) {
-      const puts = screen.writes(now, before, this.copies);
-      if (puts) this.#write(puts, visit);
-      return;
-    }
-    const writes = visit.writes?.map(({ action }) => action) ?? [];
-    visit.seen = screen.seen(now, before, this.copies, writes, history) || "";
-    if (visit.seen) visit.state = "seen";
-  }
-
-  /** @type {(puts: Action[], visit: Visit) => Promise<void>} */
-  async #write(puts, visit) {
-    visit.state = "running";
-    visit.writes = puts.map((action) => ({ action }));
-    for (const write of visit.writes) {
-      /** @type {Answer} */
-      const answer = await post("/key", write.action);
-      write.answer = answer;
-      // Only the writes that are meant to be refused ask for a leader.
-      if (answer.ok && write.action.needsLeader) visit.failure = "The cluster has changed meanwhile. Try again.";
-      if (!answer.ok && !write.action.needsLeader) visit.failure = failureWords(answer);
-    }
-    visit.state = visit.failure ? "to do" : "done";
-    this.host.changed();
-  }
-
-  /**
-   * The button is never `disabled`, which would take the keyboard's focus from it.
-   * @type {(label: string, press: (() => void) | null) => void}
-   */
-  #offer(label, press) {
-    setText(this.button, label);
-    setAttributes(this.button, { "aria-disabled": !press });
-    this.#press = () => {
-      if (press) this.#offer(label, null);
-      press?.();
-    };
-  }
-
-  /**
-   * Without a screen, the actions only prepare one. Only those that are `due` are carried out.
-   * @type {(actions: Action[], screen: Screen | null, before: Moment, history: History, due?: Action[]) => Promise<void>}
-   */
-  async #run(actions, screen, before, history, due = actions) {
-    /** @type {Visit} */
-    const visit = { state: "running", before };
-    this.#visit = visit;
-    if (screen) {
-      visit.situation = expecting(situationAt(before), actions);
-      const isElection = screen.marks.includes("vote");
-      // The page's clock may be ahead of the source's, and would then hide the screen's own write.
-      visit.since = isElection ? Math.min(clock(), before.time) : (history.latest("written")?.time ?? 0) + 1;
-      if (isElection) visit.election = new SlowElection(before, history);
-      this.copies.noteChanges();
-    }
-    this.host.changed();
-    const { answer, left } = await this.host.run(due, () => visit === this.#visit);
-    if (left || answer?.ok === false) visit.failure = failureWords(answer);
-    // The records come after the answer. Until then, the button would offer the same preparation again.
-    if (!screen) await new Promise((done) => setTimeout(done, 500));
-    visit.state = screen && !visit.failure ? "done" : "to do";
-    this.host.changed();
-  }
+/**
+ * Returns a value that the key does not have now, so that the write is seen, also on a second visit.
+ * @type {(copies: Copies, key: string, skip?: number) => string}
+ */
+function fresh(copies, key, skip = 0) {
+  const values = VALUES[key];
+  return values[(values.indexOf(copies.newest(key)?.value ?? "") + 1 + skip) % values.length];
 }
 
-/** @param {string} words */
-const capitalised = (words) => words.charAt(0).toUpperCase() + words.slice(1);
+/** @type {(key: string, value: string, member: string) => Action} */
+const hopelessPut = (key, value, member) => ({ ...put(key, value, member), needsLeader: true });
 
-/** @param {Answer} [answer] */
-const failureWords = (answer) => `That did not work: ${answer?.text ?? answer?.message}`;
+/** @type {(copies: Copies, names: string[], write: Action) => boolean} */
+const have = (copies, names, { key = "", value }) => names.every((name) => copies.of(name, key)?.value === value);
+
+/** @type {(copies: Copies, now: Moment) => boolean} */
+const areAlike = (copies, now) =>
+  Boolean(logsAgree(now)) &&
+  KEYS.every((key) => now.members.every(({ name }) => copies.of(name, key)?.revision === copies.newest(key)?.revision));
+
+/**
+ * Whether these members have noticed that they have no leader.
+ * @type {(moment: Moment, names: string[]) => boolean}
+ */
+const areLeaderless = ({ members }, names) => members.every(({ name, leader }) => !names.includes(name) || !leader);
+
+/** @type {(count: number) => Step["writes"]} */
+const putWithOnly =
+  (count) =>
+  ({ now, copies }) =>
+    running(now).length === count &&
+    areLeaderless(now, running(now)) && [hopelessPut("city", fresh(copies, "city"), running(now)[0])];
+
+/**
+ * Under Compose, one line leads to the size, and the user has to type it.
+ * @type {(action: Action, size: number, cluster: Cluster) => Action}
+ */
+const resizing = (action, size, { source }) =>
+  source === "compose" ? { ...action, size, line: COMPOSE_SIZES[size] } : action;
+
+/** @type {Step[]} */
+export const STEPS = [
+  {
+    say: "Why three copies?",
+    idea:
+      "etcd stores small but vital data, such as all that Kubernetes knows. Any machine can fail, so etcd runs on " +
+      "several. Each circle is one member, with its own copy of the data.",
+    begins: { size: 3, down: 0 },
+    marks: [...COPIES, "link", "entry"],
+    keys: ["city"],
+    label: ({ copies }) => `Store city = ${fresh(copies, "city")}`,
+    writes: ({ now, copies }) => [put("city", fresh(copies, "city"), leaderOf(now))],
+    seen: (now, { copies, writes: [write] }) =>
+      have(copies, running(now), write) &&
+      `You wrote it once, and ${list(running(now))} each have it on disk. This copying is called replication.`,
+  },
+  {
+    say: "One leader, one order",
+    idea:
+      "Copies stay alike only if all make the same changes in the same order. So the leader ★ numbers every write, " +
+      "and the others follow. Each keeps the numbered list: its log.",
+    begins: { size: 3, down: 0 },
+    marks: [...COPIES, "follows", "entry", "way", "index"],
+    keys: KEYS,
+    shows: "logs",
+    label: ({ now, copies }) => `Send drink = ${fresh(copies, "drink")} to ${followers(now)[0]}`,
+    writes: ({ now, copies }) => [put("drink", fresh(copies, "drink"), followers(now)[0])],
+    seen: (now, { before, copies, writes: [write] }) =>
+      have(copies, running(now), write) &&
+      `${write.member}, a follower, passed it on to the leader, ${leaderOf(before)}. It is now entry ` +
+        `${now.leader?.log?.entries.findLast(({ key }) => key === write.key)?.index} in all three logs.`,
+  },
+  {
+    say: "The leader fails",
+    idea:
+      "The leader keeps sending heartbeats, and each one refills a follower's timer. When the leader falls silent, " +
+      "the timers run down. Their lengths are random, so one follower asks for votes first.",
+    begins: { size: 3, down: 0 },
+    marks: ["heartbeat", "timer", "follows", "request", "vote", "tally"],
+    label: ({ now }) => `Pause the leader, ${leaderOf(now)}`,
+    run: ({ before }) => [pause(leaderOf(before))],
+    seen: (now, { before, history }) => {
+      const { leader } = now;
+      if (!leader || !hasToldElection(now, before.term, history)) return false;
+      const story = successionOf({ now, history, leader: leaderOf(before), term: before.term });
+      // The idea has explained the timers already.
+      const otherwise = story?.unlike ? `${story.lesson} ` : "";
+      return (
+        `${leader.name} won the election, without any person's help. ${otherwise}` +
+        `Each election begins a new term, shown here by a change of colour. This is term ${leader.term}.`
+      );
+    },
+  },
+  {
+    say: "A majority is enough",
+    idea:
+      "The leader does not wait for everyone. A write of its own term is committed, which means final, once a " +
+      "majority has it: more than half of all members. Of three, that is two.",
+    begins: { size: 3, down: 1 },
+    marks: [...COPIES, "behind", "follows", "entry", "lost", "way", "seats"],
+    keys: KEYS,
+    label: ({ copies }) => `Store city = ${fresh(copies, "city")}`,
+    writes: ({ now, copies }) => Boolean(now.leader) && [put("city", fresh(copies, "city"), leaderOf(now))],
+    seen: (now, { before, copies, writes: [write] }) =>
+      have(copies, running(before), write) &&
+      `It worked: ${list(running(before))} have it, 2 of ${now.total}. Only ${list(down(before))} lacks it.`,
+  },
+  {
+    say: "One failure too many",
+    idea:
+      "An election needs a majority too. Members that are down still count, so the majority of three stays two. " +
+      "That number is called the quorum.",
+    begins: { size: 3, down: 1 },
+    marks: ["copy", "behind", "follows", "tally", "seats"],
+    keys: KEYS,
+    label: ({ now }) => `Kill ${leaderOf(now)}, then write`,
+    run: ({ before }) => [kill(leaderOf(before))],
+    writes: putWithOnly(1),
+    seen: (_now, { writes: [write] }) =>
+      `${write.member} has only its own vote, and needs two. Without a leader, it refused your write. ` +
+      "Three members can lose one, but not two.",
+  },
+  {
+    say: "Coming back",
+    idea: "A member that comes back still has its log, on its disk. The leader sends it whatever it has missed.",
+    marks: [...COPIES, "behind", "follows", "tally", "seats"],
+    keys: KEYS,
+    label: ({ now }) => `Bring ${list(down(now)) || "all members"} back`,
+    run: ({ before }) => repairs(before),
+    seen: (now, { copies }) =>
+      areAlike(copies, now) &&
+      `${leaderOf(now)} leads, and all copies are the same again. No committed write was lost.`,
+  },
+  {
+    say: "Why not go on alone?",
+    idea:
+      "A silent member may be dead, or only behind a broken network: a partition. The others cannot tell which. " +
+      "If both sides went on writing, their copies would disagree.",
+    begins: { size: 3, down: 0 },
+    marks: [...COPIES, "behind", "follows", "rift", "tally"],
+    keys: KEYS,
+    label: ({ now }) => `Cut ${leaderOf(now)} off, then write`,
+    run: ({ before }) => [partition([[leaderOf(before)], followers(before)])],
+    writes: ({ now, before, copies }) =>
+      Boolean(now.leader) &&
+      areLeaderless(now, [leaderOf(before)]) && [
+        hopelessPut("drink", fresh(copies, "drink", 1), leaderOf(before)),
+        put("drink", fresh(copies, "drink"), leaderOf(now)),
+      ],
+    seen: (_now, { before, copies, writes: [, write] }) =>
+      have(copies, followers(before), write) &&
+      `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${write.member}. ` +
+        "Only one side can have more than half, so only one side goes on.",
+  },
+  {
+    say: "One cluster again",
+    idea: "The side without a majority has committed nothing, so there is nothing to merge. It only has to catch up.",
+    marks: [...COPIES, "behind", "follows", "rift", "tally"],
+    keys: KEYS,
+    label: () => "Heal the network",
+    run: ({ before }) => [...(before.cuts.links.length ? [] : [HEAL]), ...repairs(before)],
+    seen: (now, { copies }) => areAlike(copies, now) && `All follow ${leaderOf(now)}, and all copies are the same.`,
+  },
+  {
+    say: "Would four be safer?",
+    idea: "Three members can lose one. A fourth means one more copy. But what is more than half of four?",
+    // The fourth may be there already. Under Compose it always is at the end, because `up` makes the page reload.
+    begins: ({ members }) => ({ size: members.length > 3 ? 4 : 3 }),
+    hasFour: true,
+    marks: [...COPIES, "behind", "follows", "seats"],
+    keys: KEYS,
+    label: () => "Add a fourth member",
+    run: ({ before: { members }, cluster }) =>
+      members.length > 3 ? [] : [resizing({ command: "add", member: "" }, 4, cluster)],
+    seen: (now, { copies }) =>
+      now.total === 4 &&
+      areAlike(copies, now) &&
+      `The new member got all keys. But the majority has grown too, from 2 of 3 to ${now.quorum} of 4. ` +
+        `So only one is spare, as before: the cluster can lose ${now.canLose}.`,
+  },
+  {
+    say: "Two of four fail",
+    idea: "A cluster of three stopped when two members failed. Guess first: does a cluster of four go on?",
+    begins: { size: 4, down: 0 },
+    hasFour: true,
+    marks: ["follows", "tally", "seats"],
+    label: ({ now }) => `Kill ${list(twoToFail(now).sort())}, then write`,
+    run: ({ before, now }) => twoToFail(before, now).map(kill),
+    writes: putWithOnly(2),
+    leavesAllUp: true,
+    seen: (now) =>
+      `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
+      "a partition could leave two halves that both go on.",
+  },
+  {
+    say: "Four are no safer than three",
+    idea:
+      "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
+      "It takes five to survive two. That is why clusters have three or five members.",
+    // Compose deletes the container of the fourth before the leader removes it, and then it cannot be started.
+    begins: ({ members }, { source }) => (source === "compose" && members[3]?.status === "down" ? { size: 3 } : {}),
+    marks: [],
+    sizes: [3, 4, 5],
+    label: () => "Go back to three",
+    run: ({ before: { total, members }, cluster }) =>
+      total === 4 ? [resizing({ command: "remove", member: members[3].name }, 3, cluster)] : [],
+    seen: (now) =>
+      now.total !== 4 && "The rules that you have seen are called Raft. The scenarios that follow go further.",
+  },
+];
+
+/**
+ * Says why the introduction is not offered, if only the size of the cluster is in the way; otherwise returns "".
+ * @param {Cluster} cluster
+ */
+export function obstacleOf(cluster) {
+  if (cluster.size === 3 || isResizable(cluster) || !isPossible({ uses: USES }, cluster)) return "";
+  return `The introduction needs three members, and this cluster has ${cluster.size}.`;
+}
+
+/** @type {(cluster: Cluster) => Scenario} */
+export function introductionFor(cluster) {
+  const steps = STEPS.filter(({ hasFour }) => !hasFour || isResizable(cluster));
+  const about =
+    `See in ${steps.length} short steps how it keeps data safe when machines fail. ` +
+    "The circles show a live cluster, and you get to break it.";
+  return { title: INTRODUCTION, heading: "New to etcd?", about, needs: 3, size: 3, uses: USES, isLoose: true, steps };
+}

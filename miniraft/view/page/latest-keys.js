@@ -1,15 +1,12 @@
-// Decides which keys the picture shows beside the members.
-
-import { WRITER_KEY } from "./story.js";
+// Decides which keys the picture shows beside the members while no lesson runs.
 
 /** @import { History } from "./history.js" */
-/** @import { Action, Entry, Moment } from "./types.js" */
+/** @import { Entry, Moment } from "./types.js" */
 
 /**
  * @typedef {object} Interest
  * @property {boolean} mayReadAll whether the page may read keys that its user has not named, as "Keys" does
- * @property {string[]} named the keys that the user has named, in the form or by typing a step's command
- * @property {Action[]} lessonActions those of the scenario that is under way
+ * @property {string[]} named the keys that the user has named in the form
  */
 
 /** @typedef {{time: number, entry: Entry}} Written */
@@ -33,11 +30,11 @@ function isCommitted({ index, term }, { members }) {
 }
 
 /**
- * Returns the last keys that were put, by the page or by any other client. The keys of a lesson come first, and a put
- * that has failed does not displace a key that the members have.
+ * Returns the last keys that were put, by the page or by any other client. A put that has failed does not
+ * displace a key that the members have.
  * @type {(history: History, now: Moment, timeMs: number, count: number, interest: Interest) => string[]}
  */
-export function latestKeys({ requests, others }, now, timeMs, count, { mayReadAll, named, lessonActions }) {
+export function latestKeys({ requests, others }, now, timeMs, count, { mayReadAll, named }) {
   /** @type {Written[]} */
   const written = others.get("written")?.slice(-LOOKED_AT) ?? [];
   // The logs also have puts from before the viewer started. Compose restarts it to resize the cluster.
@@ -47,15 +44,11 @@ export function latestKeys({ requests, others }, now, timeMs, count, { mayReadAl
     // A backslash stands for bytes that are no text, so that is not the key itself.
     .filter(({ entry: { key } }) => (followsAll || named.includes(key)) && !key.includes("\\"))
     .map(({ time, entry }) => ({ ...entry, time, ok: isCommitted(entry, now) }));
-  const ofLesson = new Set(lessonActions.map(({ key, write }) => (write ? WRITER_KEY : key)));
   const puts = [...requests.slice(-LOOKED_AT), ...ofAnyClient]
     .filter(({ operation, key }) => operation === "put" && key.length <= LONGEST_KEY)
     .sort(
       (one, other) =>
-        Number(other.ok) - Number(one.ok) ||
-        Number(ofLesson.has(other.key)) - Number(ofLesson.has(one.key)) ||
-        other.time - one.time ||
-        (other.index ?? 0) - (one.index ?? 0),
+        Number(other.ok) - Number(one.ok) || other.time - one.time || (other.index ?? 0) - (one.index ?? 0),
     );
   return [...new Set(puts.map(({ key }) => key))].slice(0, count).sort();
 }

@@ -1,6 +1,5 @@
-// The legend of the picture, which has only the marks that the picture uses.
-
-import { draws } from "./lesson.js";
+// The legend of the picture, which has only the marks that the picture uses. In a lesson, it has those of the step from
+// the beginning, so that it does not change while it is read.
 
 /** @import { Lesson } from "./lesson.js" */
 
@@ -34,7 +33,7 @@ export function drawLegend(lesson) {
     const drawn = document.querySelector(`#stage :is(${SELECTORS[mark]})`);
     if (drawn?.matches(".flight")) flownAt.set(mark, performance.now());
     const hasFlown = performance.now() - (flownAt.get(mark) ?? -Infinity) < KEPT_MS;
-    const isUsed = !lesson?.sizes && (drawn || (hasFlown && draws(lesson, mark)));
+    const isUsed = !lesson?.sizes && (drawn || (lesson ? lesson.marks.includes(mark) : hasFlown));
     item.toggleAttribute("hidden", !isUsed);
   }
 }

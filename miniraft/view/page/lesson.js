@@ -1,4 +1,4 @@
-// What a step of the introduction wants of the picture, and the parts around the picture that only it has.
+// What a step of a lesson wants of the picture, and the parts around the picture that only lessons have.
 
 import { byId, html } from "./dom.js";
 
@@ -13,6 +13,8 @@ import { byId, html } from "./dom.js";
  *   legend's `data-mark`s, and "way", "index" and "seats", which have their own words
  * @property {number} since nothing earlier is shown
  * @property {Card[]} cards
+ * @property {number} cardRows the most that a card has in this lesson; there is always room for so many
+ * @property {number} panelRows the same for the members in a panel below the picture
  * @property {Write[]} writes
  * @property {number[]} [sizes] of the clusters to compare, in place of the members
  * @property {number} [time] to show instead of the present, in slow motion
@@ -25,6 +27,7 @@ export const draws = (lesson, mark) => !lesson || lesson.marks.includes(mark);
 /** @type {(lesson: Lesson | null, moment: Moment) => void} */
 export function drawLesson(lesson, moment) {
   document.body.classList.toggle("taught", Boolean(lesson));
+  byId("stage")?.style.setProperty("--panel-rows", String(lesson?.panelRows ?? 0));
   const hasSeats = Boolean(lesson?.marks.includes("seats"));
   byId("majority")?.toggleAttribute("hidden", !hasSeats);
   fill("majority", hasSeats ? [seats(moment)] : []);

@@ -14,6 +14,7 @@ import {
   unlessKeptFromOthers,
   unlessValueIs,
 } from "./scenarios.js";
+import { ELECTION } from "./staging.js";
 import { entryAt } from "./way.js";
 import { list } from "./words.js";
 
@@ -90,6 +91,8 @@ export const majorities = [
       {
         say: (c) => `Cut ${list(minorityAndMajority(c)[0])} off, and immediately write through ${c.leader}.`,
         run: (c) => [partition(minorityAndMajority(c)), put("fruit", "plum", c.leader)],
+        shows: "logs",
+        marks: ["follows", "copy", "way"],
         expect: "No OK. The entry for “fruit” is in its log with a dashed border: not committed.",
         why: "It leads for another election timeout, and appends the entry. No majority confirms it.",
         tooLate: "The leader had stepped down before the write reached it.",
@@ -98,7 +101,9 @@ export const majorities = [
       {
         say: () => "Compare the logs.",
         run: () => [],
+        shows: "logs",
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
+        marks: ["follows", "copy"],
         expect: "The majority has a new leader, and another entry at the same index.",
         why: "A new leader begins its term with an empty entry.",
         seen: logsConflict,
@@ -106,6 +111,7 @@ export const majorities = [
       {
         say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,
         run: (c) => [put("colour", "green", minorityAndMajority(c)[1][0])],
+        shows: "logs",
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         expect: "OK.",
         seen: acknowledged,
@@ -114,6 +120,9 @@ export const majorities = [
         say: () => "Heal the network.",
         run: () => [HEAL],
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
+        keys: ["fruit"],
+        shows: "logs",
+        marks: ["follows", "copy"],
         expect: "The entry for “fruit” is overwritten with the new leader's.",
         why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
         seen: (moment, c) =>
@@ -133,6 +142,7 @@ export const majorities = [
       {
         say: (c) => `Split ${list(sides(c, 2)[0])}, with the leader, from ${list(sides(c, 2)[1])}.`,
         run: (c) => [partition(sides(c, 2))],
+        marks: ELECTION,
         expect: "The timers of the three run down, and they elect one of them. The old leader steps down.",
         why: "Three of five are a majority, with or without the old leader. Two of five are not.",
         seen: (moment, c) => of(moment, c.leader).role !== "leader" && majorityLeads(moment, c),
@@ -140,12 +150,14 @@ export const majorities = [
       {
         say: (c) => `Write through ${sides(c, 2)[1][0]}, one of the three.`,
         run: (c) => [put("colour", "green", sides(c, 2)[1][0])],
+        shows: "logs",
         expect: "OK. Three logs grow, and two do not.",
         seen: acknowledged,
       },
       {
         say: (c) => `Write through ${c.leader}, one of the two.`,
         run: (c) => [put("fruit", "pear", c.leader)],
+        marks: ["follows", "copy", "tally"],
         expect: "No OK: this side has no leader.",
         why: "The two keep asking for pre-votes and get two of the three that they need, so their term does not rise.",
         seen: refused,
@@ -153,6 +165,8 @@ export const majorities = [
       {
         say: () => "Heal the network.",
         run: () => [HEAL],
+        keys: ["colour"],
+        shows: "logs",
         expect: "The two follow the new leader, and receive what they missed.",
         seen: logsAgree,
       },
@@ -176,6 +190,7 @@ export const majorities = [
       {
         say: (c) => `Split ${list(sides(c, 2)[0])} from ${list(sides(c, 2)[1])}.`,
         run: (c) => [partition(sides(c, 2))],
+        marks: ["follows", "timer", "tally"],
         expect: "Each side has 2 of 4 and needs 3. The leader steps down, and nobody takes its place.",
         why: "If half were enough, both sides could elect a leader. An odd number cannot be split into equal halves.",
         seen: (moment) => moment.cuts.sides.length === 2 && !moment.leader && "no leader on either side",
@@ -183,18 +198,21 @@ export const majorities = [
       {
         say: (c) => `Write through ${c.leader}.`,
         run: (c) => [put("colour", "red", c.leader)],
+        marks: ["copy", "tally"],
         expect: "No OK.",
         seen: refused,
       },
       {
         say: (c) => `Write through ${sides(c, 2)[1][0]}, on the other side.`,
         run: (c) => [put("colour", "green", sides(c, 2)[1][0])],
+        marks: ["copy", "tally"],
         expect: "No OK here either, although every member is running.",
         seen: refused,
       },
       {
         say: () => "Heal the network.",
         run: () => [HEAL],
+        marks: ELECTION,
         expect: "They elect a leader.",
         why: "Four members can lose one, as three can. The fourth only adds a way to fail.",
         seen: logsAgree,
@@ -212,12 +230,14 @@ export const majorities = [
       {
         say: () => "Write a key to the only member.",
         run: () => [put("colour", "blue")],
+        marks: ["copy", "way"],
         expect: "OK: one of one is a majority.",
         seen: acknowledged,
       },
       {
         say: () => "Add a second member.",
         run: () => [{ command: "add", member: "" }],
+        marks: ["follows", "copy", "seats"],
         expect: "It receives the log. The quorum is 2, so the cluster still cannot lose a member.",
         why: "Two members are worse than one: the failure of either stops all writes.",
         seen: grownTo(2),
@@ -225,6 +245,7 @@ export const majorities = [
       {
         say: () => "Add a third.",
         run: () => [{ command: "add", member: "" }],
+        marks: ["follows", "copy", "seats"],
         expect: "The quorum stays 2. Now the cluster can lose one.",
         why: "The list of members is changed by an entry in the log, so all agree on who counts.",
         seen: grownTo(3),

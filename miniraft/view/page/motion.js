@@ -37,6 +37,8 @@ const HELD_AT = 0.35; // where a message waits that the playground holds; it has
 const LOST_AT = 0.5; // the part of its way that a lost message travels
 /** @type {Record<string, string>} */
 const SIGNS = { ask: "?", granted: "✓", refused: "✗" };
+/** @type {Record<string, string>} the marks of the reported messages of an election; a replay has arrows instead */
+const MARKS = { ask: "request", granted: "vote", refused: "refusal" };
 
 export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
@@ -88,7 +90,7 @@ export class Motion {
     this.#replay.legMs = lesson ? TAUGHT_LEG_MS : LEG_MS;
     const reported = slowed ? history.messages.underWay(time).map(flightOf) : [];
     const flights = (replayed ? this.#replay.advance(moment, history, time, everyMs) : reported).filter(
-      ({ kind, lost }) => draws(lesson, kind) && (!lost || draws(lesson, "lost")),
+      ({ kind, lost }) => draws(lesson, (slowed && MARKS[kind]) || kind) && (!lost || draws(lesson, "lost")),
     );
     this.#flights = new Map(flights.map((flight) => [flight.id, flight]));
 
@@ -98,7 +100,7 @@ export class Motion {
     for (const member of moment.members) {
       const [place, timer] = [places.get(member.name), timerOf(member, history, time, slowed)];
       if (!place || !timer || !draws(lesson, "timer")) continue;
-      if (lesson && stands(member)) continue; // its new timer would hide that the old one has run out
+      if (lesson?.stations && stands(member)) continue; // its new timer would hide that the old one has run out
       const id = `timer ${member.name}`;
       parts.set(id, this.#arc(id, member, place, timer.remainingMs / history.longestTimerMs, timer.runsDown));
       moves ||= timer.runsDown;

@@ -3,6 +3,8 @@
 /** @import { Cluster } from "./types.js" */
 /** @typedef {"localStorage" | "sessionStorage"} Store */
 
+const PANELS = ["logs", "timeline", "members", "events"];
+
 /** @type {(name: string, store?: Store) => string | null} */
 export function recall(name, store = "localStorage") {
   try {
@@ -23,20 +25,20 @@ export function remember(name, value, store = "localStorage") {
 
 /**
  * Another cluster may be served at the same address later.
- * @type {(lesson: string, cluster: Cluster) => string}
+ * @type {(cluster: Cluster) => string}
  */
-const progressName = (lesson, cluster) => `${lesson} ${cluster.source} ${cluster.arguments}`;
+const progressName = (cluster) => `lesson ${cluster.source} ${cluster.arguments}`;
 
 /**
  * Returns how far this tab had come in a lesson before it was reloaded.
- * @type {(lesson: string, cluster: Cluster) => string | null}
+ * @type {(cluster: Cluster) => string | null}
  */
-export const recallProgress = (lesson, cluster) => recall(progressName(lesson, cluster), "sessionStorage");
+export const recallProgress = (cluster) => recall(progressName(cluster), "sessionStorage");
 
-/** @type {(lesson: string, cluster: Cluster, progress: string) => void} */
-export function rememberProgress(lesson, cluster, progress) {
+/** @type {(cluster: Cluster, progress: string) => void} */
+export function rememberProgress(cluster, progress) {
   // The playground's cluster does not outlive a reload.
-  if (cluster.source !== "playground") remember(progressName(lesson, cluster), progress, "sessionStorage");
+  if (cluster.source !== "playground") remember(progressName(cluster), progress, "sessionStorage");
 }
 
 /** @type {(name: string) => HTMLDetailsElement} */
@@ -46,19 +48,15 @@ const panel = (name) => /** @type {HTMLDetailsElement} */ (document.querySelecto
 export const isOpen = (name) => panel(name).open;
 
 /**
- * Opens the panel that a step speaks of. Only the user's own choice is remembered.
- * @param {string} [name]
+ * Opens the panel that a step speaks of, and closes that of the step before unless the user keeps it open.
+ * @param {string} [wanted]
  */
-export function openPanel(name) {
-  if (name) panel(name).open = true;
-}
-
-/**
- * Closes a panel that a step has opened, unless the user keeps it open.
- * @param {string} [name]
- */
-export function closePanel(name) {
-  if (name) panel(name).open = recall(name) === "open";
+export function showPanel(wanted) {
+  for (const name of PANELS) {
+    const details = panel(name);
+    if (name === wanted || details.matches(".needed")) details.open = name === wanted || recall(name) === "open";
+    details.classList.toggle("needed", name === wanted);
+  }
 }
 
 /**
@@ -66,7 +64,7 @@ export function closePanel(name) {
  * @param {() => void} changed
  */
 export function restorePanels(changed) {
-  for (const name of ["logs", "timeline", "members", "events"]) {
+  for (const name of PANELS) {
     const details = panel(name);
     details.open = recall(name) === "open";
     details.addEventListener("toggle", changed);

@@ -28,11 +28,12 @@ export class Picture {
     const { width, height } = this.drawing.getBoundingClientRect();
     const { members, cuts } = moment;
     const sides = cuts.sides.length > 1 ? cuts.sides : [];
-    const wanted = layOut(members.map((member) => member.name), sides, width, height, cardRoom(cards, { width, height }));
+    const wanted = layOut(members.map((member) => member.name), sides, width, height, cardRoom(lesson?.cardRows ?? cards[0]?.rows.length, { width, height }));
     const places = this.#glideTo(wanted, `${width} ${height}`);
     const labels = new Labels(places, sides, { width, height });
     const ballots = !lesson ? ballotsOf(moment, Math.max(since, now - VOTES_SHOWN_MS))
-      : draws(lesson, "vote") ? [...requestsOf(moment), ...ballotsOf(moment, since).filter((vote) => vote.granted && !vote.preVote)] : [];
+      : draws(lesson, "vote") ? [...(draws(lesson, "request") ? requestsOf(moment) : []),
+        ...ballotsOf(moment, since).filter((vote) => (vote.granted || draws(lesson, "refusal")) && !vote.preVote)] : [];
     const tags = [];
     const voted = ballots.map(({ from, to }) => [from, to]);
     setAttributes(this.drawing, { viewBox: `0 0 ${width} ${height}` });

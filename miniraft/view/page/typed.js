@@ -47,7 +47,7 @@ export function hasEffect(action, step, known, baseline) {
   if (operation !== "put" || step.seen === refused) return null;
   if (!step.tooLate) return Boolean(committedPut(action, known, baseline));
   // Until the commands before it have had their effect, an uncommitted entry may be the put of an earlier step.
-  const earlier = step.run(known).filter((other) => !other.operation);
+  const earlier = step.run?.(known).filter((other) => !other.operation) ?? [];
   if (!earlier.every((other) => hasEffect(other, step, known, baseline))) return false;
   const { log } = members.find(({ name }) => name === action.member) ?? {};
   return newPuts(log, action.key, baseline).some(({ index }) => index > (log?.commit ?? 0));

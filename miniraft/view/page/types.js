@@ -1,6 +1,8 @@
 // The types of what a source sends, which miniraft/view/model/records.py defines, and of what the page makes of it.
 // Times are milliseconds since the epoch on the source's clock. Members are names.
 
+/** @import { Begins } from "./preparation.js" */
+
 /** @typedef {{name: string, id: string, url: string, peerUrls: string[], learner: boolean, started: boolean}} Listed */
 /** @typedef {{member: string, granted: boolean, reason: string}} Vote */
 /** @typedef {{term: number, preVote: boolean, needed: number, votes: Vote[], time: number}} Round */
@@ -141,6 +143,9 @@
  * @property {number} begun
  * @property {number} doneAt when the latest step was run
  * @property {Moment} now
+ * @property {Moment} before for a step that stands alone: the cluster when its action began
+ * @property {Action[]} writes those that such a step has sent
+ * @property {import("./copies.js").Copies} copies
  * @property {Cluster} cluster
  * @property {{on: boolean}} writer
  * @property {Answer} [answer] to the step's last put, get or POST
@@ -150,9 +155,14 @@
 
 /**
  * @typedef {object} Step
- * @property {(known: Known) => string} say
- * @property {(known: Known) => Action[]} run
- * @property {string | ((known: Known) => string)} expect
+ * @property {string | ((known: Known) => string)} say
+ * @property {string} [idea] what to know before the action
+ * @property {(known: Known) => string} [label] of the button
+ * @property {(known: Known) => Action[]} [run]
+ * @property {string | ((known: Known) => string)} [expect]
+ * @property {string[]} [marks] what the picture draws, see `Lesson`; without, that follows from the actions
+ * @property {string[]} [keys] of which each member shows its copy; without, that follows from the actions too
+ * @property {number[]} [sizes] of the clusters to compare, in place of the picture
  * @property {string} [tooLate] for a step whose last action, a put, races the cluster: what to say if it loses
  * @property {boolean} [again] whether it may be repeated until its result is seen
  * @property {(known: Known) => string | false | undefined} [spoiled] before it is run: what has happened that makes its
@@ -162,14 +172,22 @@
  * @property {(known: Known) => string} [quote] a flag to show below the reason
  * @property {(known: Known) => string | false} [overtaken] a text, if all that the step is for has happened unseen
  * @property {(known: Known) => string} [typed] its result, if the user says that its line was typed
- * @property {string} [shows] the panel that opens when it is run
+ * @property {string} [shows] the panel that is open while it is shown
  * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened
+ *
+ * Only for a step that stands alone, which also shows its election in slow motion:
+ * @property {Begins | ((now: Moment, cluster: Cluster) => Begins)} [begins] the cluster that it needs; without, any
+ * @property {(known: Known) => Action[] | false} [writes] to send after `run`; false: not yet
+ * @property {boolean} [hasFour] it needs a source that can change the size
+ * @property {boolean} [leavesAllUp] going on to the next step starts the members that this one has killed
  */
 
 /**
  * @typedef {object} Scenario
  * @property {string} title
+ * @property {string} [heading] of its cover, in place of the title
  * @property {string} about
+ * @property {boolean} [isLoose] each step stands alone, so it can be skipped or repeated, and a slip costs only that step
  * @property {number} needs the least number of members
  * @property {number} [size] the exact number of members; the page adds or removes some first
  * @property {string[]} [uses] what the source must be able to do, as in `Cluster.can`

@@ -13,21 +13,19 @@ WAIT_SECONDS = 150  # longer than the web UI waits before it calls a result over
 _READ = """() => {
     const all = (selector) => [...document.querySelectorAll(selector)].filter((one) => one.checkVisibility());
     const text = (selector) => all(selector)[0]?.textContent ?? "";
-    const place = ["#introduction", "#guide .repair", ".steps > li.next"].find((one) => all(one).length);
-    const isAwaited = text(`${place} p.seen`).includes("waiting for you to type");
-    const isOver = all(".steps > li.seen").length > 0 && !all(".steps > li.next").length;
-    const isWaiting = all(`${place}:is(.running, .done, .failed)`).length > 0;
-    const button = `${place} button.do:enabled:not([aria-disabled=true])`;
+    const place = all("#guide .repair").length ? "#guide .repair" : ".step";
+    const isWaiting = all(`${place}:is(.running, .done, .failed) .expected`).length > 0;
+    const button = "#guide .do[aria-disabled=false]";
+    const isOver = /^(Next: |Finish)/.test(text(button));
     return {
-        step: isOver ? "over" : text("#introduction h3") || text(".steps > li.next .number"),
-        line: isWaiting && !isAwaited ? "" : text(`${place} .line code`),
+        step: isOver ? "over" : (all(".step.next")[0]?.dataset.index ?? ""),
+        line: isWaiting ? "" : text(`${place} .line code`),
         others: all(`${place} .otherwise code`).map((one) => one.textContent),
         button: text(button) && button,
         label: text(button),
         leavesNoTrace: all(`${place} .typed-it`).length > 0,
-        expected: all(`${place} .more > p`)[0]?.textContent ?? "",
-        otherAdvice: all(".steps > li.seen").length && !isOver
-            ? text("#why") + text("#advice") + text("#no-introduction") : "",
+        expected: text(`${place} .expected`),
+        otherAdvice: all(".dots").length ? text("#why") + text("#advice") + text("#no-introduction") : "",
     };
 }"""
 # In one go, so that a button whose meaning has just changed is not pressed.
@@ -38,11 +36,8 @@ _PRESS = """([selector, label]) => {
 # Each text that tells of an election, with the term that it names
 _STORIES = """() => {
     const told = (...parts) => parts.map((part) => part?.textContent ?? "").join(" ");
-    const steps = [...document.querySelectorAll("#guide:not([hidden]) .steps > li.seen")];
-    const result = document.querySelector("#introduction:not([hidden]) .result");
     return [
-        ...steps.map((step) => told(step.querySelector("p.seen"), step.querySelector(".why"))),
-        result?.textContent.includes("won the election") ? told(result, document.getElementById("told")) : "",
+        told(...document.querySelectorAll(".step.seen :is(.result, .why), .taught:has(.step.seen) #told")),
         document.body.matches(".taught") ? "" : told(...document.querySelectorAll("#leads, #why")),
     ];
 }"""
@@ -88,16 +83,16 @@ class CarelessLearner:
             asked = until(self._next_request, self._report, WAIT_SECONDS)
             check_stories(self.page)
             step = asked["step"]
-            if step == "over" or asked["label"] == "Finish":
+            if step == "over":
                 return slipped
-            # A slip comes before the step's first move, or right after it. A preparation has no step.
+            # A slip comes before the step's first move, or right after it. A cover or a result has no step.
             is_due = step and step not in slipped
             if is_due and self._random.random() < 0.6:
                 slipped.add(step)
                 self._slip()
                 continue
             self._move(asked)
-            restarts = sum("restart scenario" in line for line in self.story)
+            restarts = sum("Restart scenario" in line for line in self.story)
             assert restarts <= len(slipped), f"it has to begin again without a slip\n{self._report()}"
             if is_due:
                 slipped.add(step)
@@ -125,7 +120,7 @@ class CarelessLearner:
         result = self._type(asked["line"])
         if asked["leavesNoTrace"]:
             self._check_expected(asked["expected"], result)
-            self.page.evaluate(_PRESS, [".steps > li.next .typed-it button", "I typed it"])
+            self.page.evaluate(_PRESS, [".typed-it button", "I typed it"])
             return
         if result and result.returncode and asked["others"]:
             result = self._type(asked["others"][0])
@@ -158,7 +153,7 @@ class CarelessLearner:
             self._reload()
         elif slip == "skip":
             # Only the introduction can skip a step, and skipping its last one would leave it.
-            self.page.evaluate(_PRESS, ["#introduction:has(.dots i:not(.reached)) .quiet:last-child", "skip"])
+            self.page.evaluate(_PRESS, ["#guide:has(.dots :disabled) .right > :last-child", "skip"])
         else:
             result = self._type(self._commands[slip].replace("{name}", name).replace("{groups}", name))
             if slip in ("partition", "heal") and result.returncode == 0 and not is_button_at_work:
@@ -167,13 +162,12 @@ class CarelessLearner:
 
     def _reload(self):
         chosen = self.page.locator("#scenario").input_value()
-        done = self.page.locator(".steps > li.seen").count()
+        step = self.page.locator(".step")
+        reached = int(step.get_attribute("data-index"))
         self.page.reload()
         self.page.locator("[data-node]").first.wait_for(state="attached")
-        assert (
-            self.page.locator("#scenario").input_value() == chosen or self._read()["step"] == "New to etcd?"
-        )
-        assert self.page.locator(".steps > li.seen").count() >= done, self._report()
+        assert self.page.locator("#scenario").input_value() == chosen
+        assert int(step.get_attribute("data-index")) >= reached, self._report()
 
     def _wait_for_network(self, alone):
         """Compose's viewer may learn of a change after the command has ended, from the members that run."""

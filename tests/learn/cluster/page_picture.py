@@ -48,9 +48,9 @@ def take_election():
 def take_partition(page, _cluster):
     """Five members, with the leader cut off in a minority."""
     prepare_scenario(page, "A leader is cut off")
-    for index in range(4):  # all but the healing
+    for index in range(3):  # up to the comparison of the logs
         run_step(page, index)
-    page.locator("#way .passed", has_text="answers").wait_for()
+    wait_for_text(page, "#stage", "fruit: not set")
     legend = page.locator("#logs-legend").bounding_box()
     clip = {"x": 0, "y": 0, "width": 1400, "height": legend["y"] + legend["height"] + 8}
     page.screenshot(path=IMAGES / "cluster-page.png", clip=clip, full_page=True)
@@ -72,4 +72,4 @@ def run(take, nodes, **page_options):
 if __name__ == "__main__":
     take_election()
     # Messages in flight would cover the labels.
-    run(take_partition, 5, viewport={"width": 1400, "height": 920}, reduced_motion="reduce")
+    run(take_partition, 5, viewport={"width": 1400, "height": 860}, reduced_motion="reduce")

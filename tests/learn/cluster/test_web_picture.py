@@ -11,7 +11,7 @@ from miniraft.client import Client, prefix
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import hello_of, miniraft, running, status
-from tests.support.scenarios import prepare_scenario, press_step, run_step, titles
+from tests.support.scenarios import open_step, prepare_scenario, press_step, result_of, run_step, titles
 
 pytestmark = pytest.mark.programs
 
@@ -44,7 +44,7 @@ def opened(cluster, browser, **options):
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(cluster.url)
         open_panels(page)
-        prepare_scenario(page, "Kill the leader")
+        prepare_scenario(page, "Kill the leader", start=False)
         yield page
         assert errors == []
 
@@ -194,22 +194,38 @@ def test_a_message_leaves_the_legend_soon_after_the_picture(page):
     assert page.evaluate(LEGEND_OF_A_HEARTBEAT) == [True, False]
 
 
-# How far the list's upper edge is from that of the nearest step
-STEPS_CUT_BY = """() => {
-    const topOf = (one) => one.getBoundingClientRect().top;
-    const list = document.querySelector(".steps");
-    const shown = [...list.children].filter((step) => step.checkVisibility());
-    return Math.min(...shown.map((step) => Math.abs(topOf(step) - topOf(list))));
+SCREEN = """() => {
+    const all = (selector) => [...document.querySelectorAll(selector)].filter((one) => one.checkVisibility());
+    const parts = all(".picture, .guide, details.panel[open]").map((one) => one.getBoundingClientRect());
+    return {
+        stage: document.getElementById("stage").getBoundingClientRect().toJSON(),
+        isInView: parts.every(({ top, bottom }) => top >= 0 && bottom <= innerHeight),
+        panels: all("details.panel[open]").map((panel) => panel.classList[1]),
+        keys: [...new Set(all("[data-copy] text").map((row) => row.textContent.split(/[ :]/)[0]))],
+        legend: all(".picture .legend li").map((item) => item.dataset.mark),
+    };
 }"""
 
 
-def test_the_list_of_steps_is_not_cut_inside_a_step(page):
-    page.set_viewport_size({"width": 1280, "height": 720})
-    prepare_scenario(page, "Lose the quorum")
-    for index in range(4):
-        run_step(page, index)
-        assert page.evaluate(STEPS_CUT_BY) <= 1
-    assert page.locator(".steps").evaluate("(list) => list.scrollTop") > 0, "the list is too long to fit"
+def test_a_screen_has_one_step_with_its_keys_and_its_panel_and_the_picture_stays(page):
+    put(page, "drink")
+    page.set_viewport_size({"width": 1366, "height": 768})
+    page.locator("details.panel").evaluate_all("all => all.forEach(one => one.open = false)")
+    prepare_scenario(page, "A leader is cut off")
+    screens, results = [], []
+    for index, key in enumerate(("colour", "fruit", "fruit", "colour", "fruit")):
+        results.append(run_step(page, index))
+        page.locator("[data-copy]", has_text=key).first.wait_for()
+        screens.append(page.evaluate(SCREEN))
+        assert (screens[-1]["keys"], screens[-1]["panels"]) == ([key], ["logs"])
+    assert all(screen["isInView"] and screen["stage"] == screens[0]["stage"] for screen in screens), screens
+    assert screens[0]["legend"] == ["copy", "follows", "entry"]
+    assert results[1] not in page.locator("#guide").inner_text()
+    page.get_by_role("button", name="Step 2 of 5").click()
+    assert result_of(page, 1) == results[1]
+    page.get_by_role("button", name="leave").click()
+    page.locator("#why").wait_for()
+    assert page.evaluate(SCREEN)["panels"] == []
 
 
 def test_a_put_that_fails_does_not_take_the_place_of_a_key_on_the_cards(cluster, page):
@@ -313,8 +329,8 @@ def test_a_step_that_fails_says_so_and_can_be_repeated(page):
     refusal = {"status": 409, "json": {"ok": False, "message": "it cannot be paused"}}
     page.route("**/member", lambda route: route.fulfill(**refusal))
     press_step(page, 0)
-    assert page.locator(".steps > li.failed p.seen").inner_text() == "✗ it cannot be paused"
-    assert page.locator(".steps > li").nth(1).locator("button.do").is_disabled()
+    assert page.locator(".step.failed .status").inner_text() == "✗ it cannot be paused"
+    assert page.locator(".dots button").nth(1).is_disabled()
     page.unroute("**/member")
     assert "leads in term" in run_step(page, 0)
 
@@ -361,24 +377,24 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         assert "A paused leader" not in titles(page)
         assert page.locator("[data-member=n1] button").all_inner_texts() == ["kill -9", "start"]
         run_step(page, 0)
-        page.locator(".steps > li.next button.do").click()
-        wait_for_text(page, ".steps > li.running p.seen", "waiting for you to type")
-        name = wait_for_text(page, ".steps > li.running code", "kill it ").split()[-1]
+        name = open_step(page, 1)[0].removeprefix("kill it ")
+        wait_for_text(page, ".step", "Type this in a terminal:")
+        assert page.locator("#guide .do").is_hidden(), "no button only reveals the command"
         assert " ".join(page.locator(".picture, .guide").all_inner_texts()).count("kill it") == 1
         page.context.grant_permissions(["clipboard-read", "clipboard-write"])
         page.get_by_role("button", name="copy the command").click()
         page.locator(".copier.copied").wait_for()
         assert page.evaluate("() => navigator.clipboard.readText()") == f"kill it {name}"
         miniraft(cluster.directory, "kill", name)
-        wait_for_text(page, ".steps > li:nth-child(2) p.seen", "leads in term")
+        assert "leads in term" in result_of(page, 1)
         page.locator("#writer").click()
         wait_for_text(page, "#writer", "write once a second")
 
-        page.get_by_role("button", name="restart scenario").click()
+        page.locator("#guide").get_by_role("button", name="restart").click()
         assert wait_for_text(page, ".repair code", "start it") == f"start it {name}"
-        assert page.locator(".repair button.do").is_hidden()
+        assert page.locator("#guide .do").is_hidden()
         miniraft(cluster.directory, "start", name)
-        page.locator(".steps > li.next").wait_for()
+        open_step(page, 0)
 
 
 def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
@@ -388,15 +404,16 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         page.add_init_script(WITH_PAUSE)
         page.reload()
         page.locator("#scenario").select_option("introduction")
-        wait_for_text(page, "#introduction", "See in 9 short steps")  # none with a fourth member
+        wait_for_text(page, "#guide", "See in 9 short steps")  # none with a fourth member
         page.get_by_role("button", name="Start the introduction").click()
         for name in urls:
             page.locator(f"[data-copy={name}]", has_text="city = Oslo").wait_for()
-        for label in ("skip", "skip", "Pause the leader"):
-            page.locator("#introduction").get_by_role("button", name=label).click()
-        name = wait_for_text(page, "#introduction .line", "pause it ").split()[-1]
+        for label in ("skip", "skip"):
+            page.locator("#guide").get_by_role("button", name=label).click()
+        name = wait_for_text(page, "#guide .line", "pause it ").split()[-1]
+        assert page.locator("#guide .do").is_hidden(), "no button only reveals the command"
         miniraft(cluster.directory, "kill", name)  # not what it has asked for
-        result = wait_for_text(page, "#introduction .result", "won the election")
+        result = wait_for_text(page, "#guide .result", "won the election")
         # After two split votes, the winner does wait for its timer. The web UI must say what happened.
         leaders = [record for record in hello_of(cluster.url)["records"] if record.get("role") == "leader"]
         why = max(leaders, key=lambda record: (record["term"], record["time"]))["why"]
@@ -404,7 +421,7 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         assert told in page.locator("#told").inner_text()
         assert ("did not even wait for its timer" in result) == (why == "disconnected")
 
-        page.locator("#introduction").get_by_role("button", name="Next").click()
+        page.locator("#guide").get_by_role("button", name="Next").click()
         living = [other for other in urls if other != name]
         with Client(urls[living[0]], timeout=PATIENCE_MS / 1000) as client:
             client.delete(prefix("city"))
@@ -417,11 +434,11 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
 
         page.reload()
         open_panels(page)
-        assert page.locator("#introduction h3:visible").all_text_contents() == ["A majority is enough"]
-        page.locator("#scenario").select_option("0")  # the first scenario
+        assert page.locator("#guide h3:visible").all_text_contents() == ["A majority is enough"]
+        page.locator("#scenario").select_option(label="The first election")
         page.reload()
         open_panels(page)
-        assert page.locator("#introduction").is_hidden(), "it was left"
+        assert page.locator("#guide h3").inner_text() == "The first election", "it was left"
 
 
 def test_members_come_and_go_without_a_reload(page):
@@ -451,7 +468,7 @@ def test_an_open_page_follows_a_shrink_under_compose(cluster, browser, tmp_path)
         with running(tmp_path, *words, command="view") as viewer:
             page.goto(viewer.wait_for("^web url=").partition("=")[2])
             page.get_by_role("button", name="Start the introduction").click()
-            wait_for_text(page, "#introduction", "the cluster has 4. Shrink it")
+            wait_for_text(page, "#guide", "the cluster has 4. Shrink it")
             page.locator("#scenario").select_option(label="Kill the leader")
             page.locator("[data-copy=n1]", has_text="greeting = hello").wait_for()
             page.locator("#scenario").select_option(label="Split five members 3 + 2")
@@ -469,7 +486,7 @@ def test_under_compose_a_command_runs_in_the_container_that_it_is_for(cluster, b
         page.goto(viewer.wait_for("^web url=").partition("=")[2])
         open_panels(page)
         prepare_scenario(page, "Kill the leader")
-        wait_for_text(page, ".steps > li.next code", "docker compose exec view sh -c 'while ")
+        wait_for_text(page, ".step.next code", "docker compose exec view sh -c 'while ")
         page.locator("#target").select_option("n3")
         wait_for_text(page, "#ask-put", "docker compose exec n3 etcdctl-py put greeting hello")
         miniraft(cluster.directory, "kill", "n3")
@@ -490,7 +507,7 @@ def test_under_compose_the_page_offers_and_claims_only_what_is_so(cluster, brows
     with opened(cluster, browser) as page, running(tmp_path, *words, command="view") as viewer:
         page.goto(viewer.wait_for("^web url=").partition("=")[2])
         open_panels(page)
-        prepare_scenario(page, "Kill the leader")
+        prepare_scenario(page, "Kill the leader", start=False)
         assert page.locator(".members > summary span").text_content() == "stop, start, cut"
         page.locator("[data-node=n1]").click()
         assert page.locator("#menu button").all_inner_texts() == ["kill -9", "stop", "pause"]

@@ -57,4 +57,4 @@ def test_the_introduction_shows_that_four_members_are_no_safer_than_three(page):
     assert "can lose 1" in said["Would four be safer?"]
     assert "only half" in said["Two of four fail"]
     wait_for_text(page, "#quorum-words", "alive 3/3")
-    wait_for_text(page, ".steps > li.next", "Write once a second")
+    wait_for_text(page, ".step.cover", "The first election")

@@ -15,8 +15,7 @@ from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.local_cluster import miniraft
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.scenarios import prepare_scenario, run_step, type_step
-from tests.support.waiting import until
+from tests.support.scenarios import count_steps, open_step, prepare_scenario, result_of, run_step, type_step
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(1200)]
 
@@ -66,14 +65,15 @@ def test_a_member_that_is_killed_by_mistake_is_started_and_the_scenario_goes_on(
     prepare_scenario(page, "Lose the quorum")
     run_step(page, 0)
     run_step(page, 1)
+    open_step(page, 2)
     (survivor,) = (name for name, state in terminal.states().items() if state == "running")
     terminal.type(f"miniraft cluster kill {survivor}")
     wait_for_text(page, ".repair", f"{survivor} is killed, but this step needs it running.")
     assert "Expected" not in page.locator("#guide").inner_text()
     page.reload()
     terminal.type(wait_for_text(page, ".repair code", f"restart {survivor}"))
-    wait_for_text(page, ".steps > li.next:not(.astray)", f"Write through {survivor}.")
-    assert page.locator(".steps > li.seen").count() == 2
+    wait_for_text(page, ".step.next:not(.astray)", f"Write through {survivor}.")
+    assert page.locator(".dots .seen").count() == 2
 
     page.get_by_role("button", name="I typed it").click()
     wait_for_text(page, ".repair", f"{survivor} was restarted, and serves no clients")
@@ -81,37 +81,35 @@ def test_a_member_that_is_killed_by_mistake_is_started_and_the_scenario_goes_on(
 
 def test_a_leader_that_was_resumed_too_early_is_not_said_to_lead_still(page, terminal):
     prepare_scenario(page, "A paused leader")
-    leader = page.locator(".steps > li.next .line code").text_content().split()[3]
+    leader = page.locator(".step.next .line code").text_content().split()[3]
     type_step(page, 0, terminal.type)
+    open_step(page, 1)
     terminal.type(f"miniraft cluster resume {leader}")
     wait_for_text(page, ".repair", "knows of the new term. The scenario has to begin again.")
     assert "Expected" not in page.locator("#guide").inner_text()
     page.get_by_role("button", name="restart scenario").click()
-    wait_for_text(page, ".steps > li.next", "Pause the leader")
+    wait_for_text(page, ".step.next", "Pause the leader")
 
 
 def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cluster, page, terminal):
     page.goto(cluster.urls["compose"])
     for label in ("Start the introduction", "skip", "skip"):
-        page.locator("#introduction").get_by_role("button", name=label).click()
-    page.get_by_role("button", name="Pause the leader").click()
-    leader = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+        page.locator("#guide").get_by_role("button", name=label).click()
+    leader = wait_for_text(page, ".step .line", "docker compose pause").split()[-1]
     follower = "n2" if leader == "n1" else "n1"
     terminal.type(f"docker compose pause {follower}")
-    shown = wait_for_text(
-        page, "#introduction", f"{follower} is unreachable, but this step needs it running."
-    )
+    shown = wait_for_text(page, "#guide", f"{follower} is unreachable, but this step needs it running.")
     assert f"Or, if {follower} is stopped" in shown
     assert f"pause {leader}" not in page.locator("body").inner_text()
-    terminal.type(wait_for_text(page, "#introduction .line code", f"docker compose unpause {follower}"))
-    wait_for_text(page, "#introduction .line", "docker compose pause")
+    terminal.type(wait_for_text(page, "#guide .line code", f"docker compose unpause {follower}"))
+    wait_for_text(page, ".step .line", "docker compose pause")
 
 
 @pytest.mark.parametrize("typed", ["kill", "stop"])
 def test_a_leader_that_is_ended_instead_of_paused_gets_no_tick(cluster, page, terminal, typed):
     page.goto(cluster.urls["compose"])
     prepare_scenario(page, "A paused leader")
-    terminal.type(wait_for_text(page, ".steps > li.next .line code", "pause").replace("pause", typed))
+    terminal.type(wait_for_text(page, ".step.next .line code", "pause").replace("pause", typed))
     wait_for_text(page, ".repair", re.compile("stopped, .* paused. The scenario has to begin again."))
     assert "Why" not in page.locator("#guide").inner_text()
     page.get_by_role("button", name="restart scenario").click()
@@ -136,73 +134,75 @@ def test_a_leader_that_is_not_killed_gets_its_own_story(cluster, page, terminal,
     page.goto(cluster.urls["compose"])
     prepare_scenario(page, "Kill the leader")
     run_step(page, 0)
-    leader = wait_for_text(page, ".steps > li.next .line code", "compose kill").split()[-1]
+    leader = open_step(page, 1)[0].split()[-1]
     terminal.type(f"docker compose {typed} {leader}")
-    guide = page.locator("#guide")
-    until(lambda: "✓ n" in guide.inner_text(), lambda: f"a new leader in: {guide.inner_text()}")
+    assert result_of(page, 1).startswith("✓ n")
     assert len(check_stories(page)) == 1
-    terminal.type(wait_for_text(page, ".steps > li.next .line code", f"compose {way_back} {leader}"))
+    open_step(page, 2)
+    terminal.type(wait_for_text(page, ".step.next .line code", f"compose {way_back} {leader}"))
     assert "the longest time without an acknowledged write" in run_step(page, 3)
     page.get_by_role("button", name="Next: Lose the quorum").click()
-    wait_for_text(page, ".steps > li.next", "Write a key while all members are up.")
+    open_step(page, 0)
+    wait_for_text(page, ".step.next", "Write a key while all members are up.")
 
 
 def test_the_introduction_takes_up_an_early_action_and_outlasts_a_change_of_the_size(cluster, page, terminal):
     def press(*labels):
         for label in labels:
-            page.locator("#introduction").get_by_role("button", name=label).click()
+            page.locator("#guide").get_by_role("button", name=label).click()
 
     page.goto(cluster.urls["compose"])
     press("Start the introduction", "skip", "skip")
-    leader = wait_for_text(page, "#introduction .do", "Pause the leader").split()[-1]
+    leader = wait_for_text(page, ".step .line", "docker compose pause").split()[-1]
     terminal.type(f"docker compose stop {leader}")
-    wait_for_text(page, "#introduction .result", "won the election")
+    wait_for_text(page, "#guide .result", "won the election")
     assert len(check_stories(page)) == 1
     terminal.type(f"docker compose start {leader}")
     terminal.type("docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait")
     press("Next")
     page.reload()
-    wait_for_text(page, "#introduction", "This needs 3 members, and the cluster has 5.")
-    assert page.locator("#introduction h3").inner_text() == "A majority is enough"
+    wait_for_text(page, "#guide", "This needs 3 members, and the cluster has 5.")
+    assert page.locator("#guide h3").inner_text() == "A majority is enough"
     press("skip", "skip", "Next", "skip", "skip")
-    terminal.type(wait_for_text(page, "#introduction .line code", "docker-compose.four.yml"))
-    wait_for_text(page, "#introduction .result", "3 of 4")
+    terminal.type(wait_for_text(page, "#guide .line code", "docker-compose.four.yml"))
+    wait_for_text(page, "#guide .result", "3 of 4")
 
 
 def test_the_introduction_accepts_other_two_of_four_than_it_names(cluster, page, terminal):
     def press(*labels):
         for label in labels:
-            page.locator("#introduction").get_by_role("button", name=label).click()
+            page.locator("#guide").get_by_role("button", name=label).click()
 
     prepare_scenario(page, "Split four members 2 + 2")
     page.goto(cluster.urls["compose"])
     page.locator("#scenario").select_option(label=INTRODUCTION)
     press("Start the introduction")
     for _ in range(9):
-        page.locator("#introduction .quiet:last-child").dispatch_event("click")  # "skip", even if hidden
-    assert page.locator("#introduction h3").inner_text() == "Two of four fail"
-    named = re.findall(r"n\d", wait_for_text(page, "#introduction .do", "then write"))
-    press("then write")
+        page.locator("#guide").get_by_role("button", name=re.compile("^(skip|Next)$")).dispatch_event("click")
+    assert page.locator("#guide h3").inner_text() == "Two of four fail"
+    named = re.findall(r"n\d", wait_for_text(page, ".step .line", "docker compose kill"))
+    named.sort()
     for name in sorted(set(terminal.states()) - set(named)):
         terminal.type(f"docker compose kill {name}")
-    wait_for_text(page, "#introduction .result", f"{named[0]} and {named[1]} are only half")
+    wait_for_text(page, "#guide .result", f"{named[0]} and {named[1]} are only half")
 
 
 def test_four_members_may_be_split_in_another_way_than_the_step_names(page, terminal):
     prepare_scenario(page, "Split four members 2 + 2")
     run_step(page, 0)
-    line = wait_for_text(page, ".steps > li.next .line code", "partition")
+    (line,) = open_step(page, 1)
     leader, partner, third, fourth = re.findall(r"\bn\d\b", line)
     terminal.type(f"miniraft cluster partition {leader},{third} {partner},{fourth}")
-    wait_for_text(page, ".steps > li.seen", "no leader on either side")
+    wait_for_text(page, ".step.seen", "no leader on either side")
     run_step(page, 2)
-    wait_for_text(page, ".steps > li.next", f"Write through {min(partner, fourth)}, on the other side.")
+    open_step(page, 3)
+    wait_for_text(page, ".step.next", f"Write through {min(partner, fourth)}, on the other side.")
 
 
 def test_another_split_counts_if_it_is_first_seen_after_the_election(cluster, browser, page, terminal):
     prepare_scenario(page, "Split five members 3 + 2")
     run_step(page, 0)
-    line = wait_for_text(page, ".steps > li.next .line code", "partition")
+    (line,) = open_step(page, 1)
     leader, partner, third, *rest = re.findall(r"\bn\d\b", line)
     page.goto("about:blank")
     terminal.type(f"miniraft cluster partition {leader},{third} {partner},{','.join(rest)}")
@@ -210,7 +210,8 @@ def test_another_split_counts_if_it_is_first_seen_after_the_election(cluster, br
         other.goto(cluster.urls["local"])
         wait_for_text(other, "#leads", re.compile(rf"^(?!{leader})n\d leads in"))
     page.goto(cluster.urls["local"])
-    wait_for_text(page, ".steps > li.next:not(.astray)", "one of the three")
+    open_step(page, 2)
+    wait_for_text(page, ".step.next:not(.astray)", "one of the three")
 
 
 def test_counts_that_have_begun_again_say_so(page):
@@ -225,30 +226,30 @@ def test_counts_that_have_begun_again_say_so(page):
 
 def test_a_command_that_the_introduction_has_shown_counts_after_a_slip_and_a_reload(cluster, page, terminal):
     page.goto(cluster.urls["compose"])
-    for label in ("Start the introduction", "skip", "skip", "Pause the leader"):
-        page.locator("#introduction").get_by_role("button", name=label).click()
-    leader = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+    for label in ("Start the introduction", "skip", "skip"):
+        page.locator("#guide").get_by_role("button", name=label).click()
+    leader = wait_for_text(page, ".step .line", "docker compose pause").split()[-1]
     terminal.type(f"docker compose kill {'n2' if leader == 'n1' else 'n1'}")
-    terminal.type(wait_for_text(page, "#introduction .line code", "docker compose start"))
-    wait_for_text(page, "#introduction .line", "docker compose pause")
+    terminal.type(wait_for_text(page, "#guide .line code", "docker compose start"))
+    wait_for_text(page, ".step .line", "docker compose pause")
     page.reload()
-    terminal.type(wait_for_text(page, "#introduction .line code", "docker compose pause"))
-    wait_for_text(page, "#introduction .result", "won the election")
+    terminal.type(wait_for_text(page, ".step .line code", "docker compose pause"))
+    wait_for_text(page, "#guide .result", "won the election")
 
 
 def test_the_introduction_asks_for_the_member_that_was_killed_by_mistake(cluster, page, terminal):
     page.goto(cluster.urls["compose"])
-    for label in ("Start the introduction", "skip", "skip", "Pause the leader"):
-        page.locator("#introduction").get_by_role("button", name=label).click()
-    paused = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+    for label in ("Start the introduction", "skip", "skip"):
+        page.locator("#guide").get_by_role("button", name=label).click()
+    paused = wait_for_text(page, ".step .line", "docker compose pause").split()[-1]
     terminal.type(f"docker compose pause {paused}")
-    for label in ("Next", "skip", "then write"):
-        page.locator("#introduction").get_by_role("button", name=label).click()
-    leader = wait_for_text(page, "#introduction .line", "docker compose kill").split()[-1]
+    for label in ("Next", "skip"):
+        page.locator("#guide").get_by_role("button", name=label).click()
+    leader = wait_for_text(page, "#guide .line", "docker compose kill").split()[-1]
     (follower,) = {"n1", "n2", "n3"} - {paused, leader}
     terminal.type(f"docker compose kill {follower}")
     words = f"{follower} is unreachable, but this step needs it running. {paused} is down too"
-    assert f"docker compose start {follower}" in wait_for_text(page, "#introduction", words)
+    assert f"docker compose start {follower}" in wait_for_text(page, "#guide", words)
 
 
 @pytest.mark.parametrize(("source", "title"), LESSONS)
@@ -258,5 +259,4 @@ def test_a_careless_learner_reaches_the_end(source, title, cluster, page, termin
     page.goto(cluster.urls[source.split()[0]])
     learner = CarelessLearner(page, terminal, f"{SEED} {source} {title}", types=source == "compose")
     slipped = learner.follow(title)
-    steps = page.locator("#introduction .dots i" if title == INTRODUCTION else ".steps > li").count()
-    assert 2 * len(slipped) >= steps, "a slip can finish the next step, but no more than that"
+    assert 2 * len(slipped) >= count_steps(page), "a slip can finish the next step, but no more than that"

@@ -10,7 +10,7 @@ from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.local_cluster import miniraft, status
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.scenarios import prepare_scenario, type_step
+from tests.support.scenarios import count_steps, open_step, prepare_scenario, result_of, type_step
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(600)]
 
@@ -64,7 +64,7 @@ def test_a_scenario_is_completed_by_typing(source, title, cluster, page, termina
         assert re.search(expected, type_step(page, index, terminal.type))
         if expected == LOOP_WRITES:
             wait_for_two_writes(cluster)
-    assert page.locator(".steps > li:not(.seen)").count() == 0
+    assert page.locator(".dots button:not(.seen)").count() == 0
 
 
 def wait_for_two_writes(cluster):
@@ -78,8 +78,8 @@ def wait_for_two_writes(cluster):
 def test_a_scenario_of_another_size_is_completed_by_typing(title, page, terminal):
     """The second one leaves the three members that the other tests need."""
     prepare_scenario(page, title)
-    for index in range(page.locator(".steps > li").count()):
-        changes = "miniraft cluster" in page.locator(".steps > li.next .line").inner_text()
+    for index in range(count_steps(page)):
+        changes = "miniraft cluster" in " ".join(open_step(page, index))
         seen = type_step(page, index, terminal.type)
         assert not (changes and TYPED in seen)
 
@@ -88,31 +88,43 @@ def test_a_step_that_is_half_typed_asks_for_the_rest_and_can_be_finished_by_its_
     prepare_scenario(page, "Lose the quorum")
     type_step(page, 0, terminal.type)
     page.locator("[data-copy]", has_text="colour = blue").first.wait_for()
-    first, second = page.locator(".steps > li.next .line code").all_text_contents()
+    first, second = open_step(page, 1)
     terminal.type(second)
-    wait_for_text(page, ".steps > li.next p.seen", "waiting for you to type")
-    assert page.locator(".steps > li.next .line code").all_text_contents() == [first]
-    page.locator(".steps > li.next button.do").click()
-    wait_for_text(page, ".steps > li.seen", "✓ no leader")
+    wait_for_text(page, ".step.next .status", "waiting for you to type")
+    assert page.locator(".step.next .line code").all_text_contents() == [first]
+    page.locator("#guide .do").click()
+    wait_for_text(page, ".step.seen", "✓ no leader")
+
+
+def test_the_lesson_follows_the_terminal_while_a_result_is_still_shown(page, terminal):
+    prepare_scenario(page, "Restart everything")
+    type_step(page, 0, terminal.type)
+    terminal.type("miniraft cluster partition n1 n2,n3")
+    wait_for_text(page, ".repair", "but the next step has to begin with all members connected")
+    assert result_of(page, 0).endswith("is committed")
+    terminal.type(wait_for_text(page, ".repair code", "heal"))
+    page.get_by_role("button", name="Next").wait_for()
+    terminal.type("miniraft cluster kill all")
+    assert result_of(page, 1) == "✓ none alive"
 
 
 def test_a_put_that_is_not_typed_before_the_leader_steps_down_is_too_late(page, terminal):
     prepare_scenario(page, "A leader is cut off")
     type_step(page, 0, terminal.type)
-    partition, _put = page.locator(".steps > li.next .line code").text_content().split(" && ")
+    partition, _put = open_step(page, 1)[0].split(" && ")
     terminal.type(partition)
-    wait_for_text(page, ".steps > li.failed p.seen", "had stepped down before the write reached it")
+    wait_for_text(page, ".step.failed .status", "had stepped down before the write reached it")
 
     page.get_by_role("button", name="restart scenario").click()
     terminal.type(page.locator(".line code:visible", has_text="heal").first.text_content())
-    page.locator(".steps > li.next").wait_for()
+    page.locator(".step.next:not(.astray)").wait_for()
 
 
 def test_the_leader_stays_the_one_to_kill_if_its_successor_is_reported_first(cluster, page, terminal):
     prepare_scenario(page, "Kill the leader")
     type_step(page, 0, terminal.type)
     terminal.close()
-    asked = page.locator(".steps > li.next .line code").text_content()
+    (asked,) = open_step(page, 1)
     old = asked.split()[3]
     # From now on, the page gets no news of that member.
     page.evaluate(
@@ -127,4 +139,4 @@ def test_the_leader_stays_the_one_to_kill_if_its_successor_is_reported_first(clu
     )
     miniraft(cluster.directory, "kill", old)
     wait_for_text(page, "#leads", re.compile(f"^(?!{old}).* leads in term"))
-    assert page.locator(".steps > li.next .line code").text_content() == asked
+    assert page.locator(".step.next h3").text_content() == f"Kill the leader, {old}."

@@ -135,7 +135,7 @@ def test_the_page_opened_as_a_file_says_how_to_serve_it(directory, browser):
 def test_the_first_visit_has_the_command_line_in_view_and_offers_the_introduction(page):
     from playwright.sync_api import expect
 
-    for selector in ("#line", "#put", "#stop-time", "#introduction .do"):
+    for selector in ("#line", "#put", "#stop-time", "#guide .do"):
         expect(page.locator(selector)).to_be_in_viewport(ratio=1, timeout=TIMEOUT_MS)
     said = check_introduction(page)
     assert len(said) == 11

@@ -3,6 +3,7 @@
 import { allAskInVain, cutAll, firstElection } from "./first-election.js";
 import { HEAL } from "./network.js";
 import { everybodyFollows, leads } from "./scenarios.js";
+import { ELECTION } from "./staging.js";
 import { list } from "./words.js";
 
 /** @import { Action, Known, Round, Scenario } from "./types.js" */
@@ -44,6 +45,7 @@ export const splitVote = {
     {
       say: (c) => `Pause the leader, ${c.leader}.`,
       run: (c) => [{ command: "pause", member: c.leader }],
+      marks: ["follows", "timer", "request", "tally"],
       expect: (c) => `${c.others.join(" and ")} both ask for pre-votes, and neither hears of the other.`,
       why: "Their timers run out, as in etcd. A killed leader would not do: miniraft notices that at once.",
       seen: ({ members }, c) =>
@@ -52,6 +54,7 @@ export const splitVote = {
     {
       say: () => "Let the requests go at the same moment.",
       run: () => [hold(false)],
+      marks: [...ELECTION, "request", "refusal"],
       expect: (c) => `Both stand in term ${c.term + 1}, vote for themselves, and refuse each other.`,
       why: "A member has one vote in each term. So a term has at most one leader, and this one has none.",
       seen: (_moment, c) => c.others.every((name) => wasRefused(c, name)) && "one vote each, and two are needed",
@@ -120,6 +123,7 @@ export const firstElectionWithTie = {
     {
       say: () => "Now provoke a split vote. Cut every link again, and let the network hold all requests for votes.",
       run: (c) => [{ write: false }, hold(true), cutAll(c)],
+      marks: ["follows", "timer", "request", "tally"],
       expect: "Nobody leads, and each member's requests wait in the network.",
       why: "Random timers make a tie rare. If all requests arrive together, it is as if all timers were equal.",
       seen: (moment) => allAskInVain(moment) && "every member is asking",
@@ -127,6 +131,7 @@ export const firstElectionWithTie = {
     {
       say: () => "Choose “20 × slower” below the picture. Then heal the network, and let all requests go at once.",
       run: () => [HEAL, hold(false)],
+      marks: [...ELECTION, "request", "refusal"],
       expect: "All members stand in the same term, vote for themselves, and refuse each other.",
       why: "This is a split vote. A member has one vote in each term, so a term in which all stand has no leader.",
       missed: unlessTied,
@@ -135,6 +140,7 @@ export const firstElectionWithTie = {
     {
       say: () => "Watch the new timers: the member with the shortest arc asks alone. Then go back to “real time”.",
       run: () => [],
+      marks: [...ELECTION, "request"],
       expect: "The tie is over, and one member leads in a later term.",
       why: "Each candidate draws a new random timer. With equal timers, they would split the votes again and again.",
       seen: (moment) => everybodyFollows(moment) && leads(moment),

@@ -1,6 +1,7 @@
-"""Takes a screenshot before and after the action of each step of the introduction, on a desktop and a phone.
+"""Takes a screenshot before and after the action of each step of the lessons.
 
-python -m tests.learn.cluster.introduction_pictures DIRECTORY [--playground] [WIDTHxHEIGHT ...]
+python -m tests.learn.cluster.lesson_pictures DIRECTORY [WIDTHxHEIGHT ...] [--only WORDS] [--dark]
+    [--playground | --nodes N]
 
 Those two pictures alone should show what the step teaches. Contact sheets put them side by side.
 """
@@ -8,6 +9,7 @@ Those two pictures alone should show what the step teaches. Contact sheets put t
 import argparse
 import base64
 import contextlib
+import re
 import tempfile
 from pathlib import Path
 
@@ -17,15 +19,16 @@ from tests.support.browser import running_browser
 from tests.support.free_ports import free_ports
 from tests.support.introduction import run_introduction
 from tests.support.local_cluster import running
+from tests.support.scenarios import count_steps, open_step, prepare_scenario, run_step, titles
 
 SETTLE_MS = 1500  # members glide to their places, and the replay of a write ends
 SHEET_WIDTH = 2000
 
 
 @contextlib.contextmanager
-def new_cluster():
+def new_cluster(nodes):
     """Yields the URL of its page."""
-    words = ("--nodes", "3", "--base-port", str(free_ports(9)[0] + 1))
+    words = ("--nodes", str(nodes), "--base-port", str(free_ports(15)[0] + 1))
     with tempfile.TemporaryDirectory() as directory, running(Path(directory), *words) as cluster:
         url = cluster.wait_for("^web url=").partition("=")[2]
         cluster.wait_for("^ready ")
@@ -33,26 +36,32 @@ def new_cluster():
         cluster.stop()
 
 
-def take(page, url, prefix):
+def take(page, title, prefix):
     """Returns the files, in order."""
     files = []
 
     def look(step, when):
-        page.wait_for_timeout(SETTLE_MS if when in ("before", "after") else 500)
+        page.wait_for_timeout(SETTLE_MS if when == "after" else 500)
         files.append(
             Path(f"{prefix}-{step:02}-{sum(f'-{step:02}-' in file.name for file in files)}-{when}.png")
         )
         page.screenshot(path=files[-1])
 
-    page.set_default_timeout(120_000)
-    page.on("pageerror", print)
-    page.goto(url)
-    run_introduction(page, look)
+    if title.startswith("Introduction"):
+        page.locator("#scenario").select_option(label=title)
+        run_introduction(page, look)
+        return files
+    prepare_scenario(page, title)
+    for index in range(count_steps(page)):
+        open_step(page, index)
+        look(index + 1, "before")
+        run_step(page, index)
+        look(index + 1, "after")
     return files
 
 
 def make_sheets(browser, files, prefix, width):
-    columns, rows = (2, 3) if width > 900 else (4, 2)
+    columns, rows = (3, 4) if width > 900 else (4, 2)
     with contextlib.closing(
         browser.new_page(viewport={"width": min(SHEET_WIDTH, columns * (width + 8)), "height": 100})
     ) as page:
@@ -70,8 +79,11 @@ def make_sheets(browser, files, prefix, width):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path)
-    parser.add_argument("sizes", nargs="*", default=["1400x900", "390x844"], metavar="WIDTHxHEIGHT")
+    parser.add_argument("sizes", nargs="*", default=["1366x768"], metavar="WIDTHxHEIGHT")
     parser.add_argument("--playground", action="store_true", help="instead of a local cluster")
+    parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--only", default="", help="a regular expression for the titles of the lessons")
+    parser.add_argument("--dark", action="store_true")
     options = parser.parse_intermixed_args()
     options.directory.mkdir(parents=True, exist_ok=True)
     with running_browser() as browser, tempfile.TemporaryDirectory() as site:
@@ -81,12 +93,20 @@ def main():
             width, height = map(int, size.split("x"))
             name = f"{'playground' if options.playground else 'cluster'}-{size}"
             page = browser.new_page(
-                viewport={"width": width, "height": height}, reduced_motion="no-preference"
+                viewport={"width": width, "height": height},
+                reduced_motion="no-preference",
+                color_scheme="dark" if options.dark else "light",
             )
-            source = serving(Path(site)) if options.playground else new_cluster()
+            source = serving(Path(site)) if options.playground else new_cluster(options.nodes)
             with source as url, contextlib.closing(page):
-                files = take(page, url, options.directory / name)
-            make_sheets(browser, files, options.directory / f"sheet-{name}", width)
+                page.set_default_timeout(120_000)
+                page.on("pageerror", print)
+                page.goto(url)
+                for title in ("Introduction from zero", *titles(page)):
+                    if re.search(options.only, title):
+                        stem = re.sub(r"\W+", "-", f"{name} {title}")
+                        files = take(page, title, options.directory / stem)
+                        make_sheets(browser, files, options.directory / f"sheet-{stem}", width)
 
 
 if __name__ == "__main__":
