@@ -23,7 +23,8 @@ What the web UI shows, beyond its legends:
 - In "Logs compared", the colour is the write's term. `del range` deletes several keys, from the one shown, as
   `del --prefix` does.
 - The timeline has the roles, the partitions and the committed writes of all clients. Its rows "OK" and
-  "no OK" appear with the page's first put or get, because it sees no other client's answers.
+  "no OK" appear with the page's first put or get, because it sees no other client's answers. A step that
+  opens it shows only the time since its lesson began.
 
 A lesson keeps its place after a reload. If the learner stops the wrong member or cuts the wrong link, the
 step says what differs, and shows the command that leads back. If a slip cannot be taken back, as when a

@@ -17,7 +17,15 @@ from tests.support.free_ports import free_ports
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, components, is_running, require_kubernetes
 from tests.support.local_cluster import ENVIRONMENT, ROOT, miniraft, running, status
 from tests.support.requirements import needs_linux, require
-from tests.support.scenarios import count_steps, open_step, prepare_scenario, run_scenario, titles, type_step
+from tests.support.scenarios import (
+    count_steps,
+    is_in_view,
+    open_step,
+    prepare_scenario,
+    run_scenario,
+    titles,
+    type_step,
+)
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
@@ -185,13 +193,16 @@ def test_the_commands_of_the_documentation(lab):
 @pytest.mark.parametrize("words", ["to its key", "a node dies", "loses its majority", "stacked and external"])
 def test_a_scenario_of_the_page(lab, words):
     with running_browser() as browser:
-        page, errors = browser.new_page(), []
+        page, errors = browser.new_page(viewport={"width": 1366, "height": 768}), []
         page.set_default_timeout(1000 * KUBERNETES_PATIENCE_SECONDS)
         page.on("pageerror", errors.append)
         page.goto(status(lab.directory)["page_url"])
         page.locator("[data-node=node3]").wait_for()
         (title,) = wait(lambda: [title for title in titles(page) if words in title])
-        run_scenario(page, title)
+        in_view = []
+        run_scenario(page, title, lambda: in_view.append(is_in_view(page)))
+        assert all(in_view), in_view
+        assert page.locator("#plane").is_visible()
         assert errors == []
 
 

@@ -32,6 +32,16 @@ _ASKED = f"""(index) => {{
     return step && [lines, step.querySelector(".typed-it").checkVisibility()];
 }}"""
 
+_IN_VIEW = """() => {
+    const parts = [...document.querySelectorAll(".picture, .module, .guide, .panel.needed")];
+    return scrollY === 0 && parts.every((part) => part.getBoundingClientRect().bottom <= innerHeight);
+}"""
+
+
+def is_in_view(page):
+    """Whether the step, its picture and its panel can be seen without scrolling."""
+    return page.evaluate(_IN_VIEW)
+
 
 def titles(page):
     """The scenarios that the web UI offers."""

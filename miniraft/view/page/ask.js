@@ -67,11 +67,11 @@ export class Ask {
   }
 
   // `before`: actions that the source carries out immediately before the request.
-  async send({ before, ...request }) {
+  async send({ before, ...request }, isShown = true) {
     const line = etcdctlLine(request, this.cluster);
     const place = html("span", { class: "waiting" }, "waiting for an answer …");
     const item = html("li", {}, commandOf(line), place);
-    this.answers.prepend(item);
+    if (isShown) this.answers.prepend(item);
     while (this.answers.children.length > KEPT) this.answers.lastElementChild.remove();
     const first = before?.map(({ command, member, post: path, body }) => (path ? { path, body } : { path: "/member", body: { command, member } }));
     const answer = await (first ? post("/sequence", { requests: [...first, { path: "/key", body: request }] }) : post("/key", request));

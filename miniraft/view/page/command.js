@@ -3,24 +3,17 @@
 import { html } from "./dom.js";
 import { visible } from "./text.js";
 
-/**
- * Changes the element only if the command differs, to preserve a selection.
- * @param {Element} element
- * @param {string} line
- */
-export function setCommand(element, line = "") {
-  if (element.textContent === visible(line)) return element;
-  element.replaceChildren(...line.split(/( +)/).map((part) => (part.trim() ? html("span", {}, part) : part)));
-  return element;
-}
+const AT_WORDS = /( +|(?<=ETCDCTL_ENDPOINTS=))/; // that variable and its URL together may be longer than a line
+export const AT_ITEMS = /(?<=,|^[^=]*=)/; // of a flag whose value is a list
 
 /**
- * Shows a flag whose value is a list, so that its lines break between the items.
- * @type {(element: Element, flag?: string) => void}
+ * Changes the element only if the command differs, to preserve a selection.
+ * @type {(element: Element, line?: string, breaks?: RegExp) => Element}
  */
-export function setFlag(element, flag = "") {
-  if (element.textContent === visible(flag)) return;
-  element.replaceChildren(...flag.split(/(?<=,|^[^=]*=)/).map((part) => html("span", {}, part)));
+export function setCommand(element, line = "", breaks = AT_WORDS) {
+  if (element.textContent === visible(line)) return element;
+  element.replaceChildren(...line.split(breaks).map((part) => (part.trim() ? html("span", {}, part) : part)));
+  return element;
 }
 
 /** @type {(line: string) => Element} */

@@ -49,6 +49,11 @@ export function setDrawing(drawing, ...parts) {
   if (!drawing.firstChild?.isEqualNode(wanted)) drawing.replaceChildren(wanted);
 }
 
+// Changes the node only if the children differ in that property, to preserve focus and selection.
+export function setChildren(node, children, property = "innerHTML") {
+  if (node[property] !== html("div", {}, ...children)[property]) node.replaceChildren(...children);
+}
+
 export function syncChildren(parent, wanted) {
   const keep = new Set(wanted);
   for (const child of [...parent.children]) if (!keep.has(child)) child.remove();

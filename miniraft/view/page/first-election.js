@@ -63,7 +63,7 @@ export const firstElection = {
   about: "In a new cluster, no member leads. How do equal members agree on one of them?",
   steps: [
     {
-      say: () => "Cut every link, so that nobody leads, as in a new cluster.",
+      say: "Cut every link, so that nobody leads, as in a new cluster.",
       run: (c) => [cutAll(c)],
       marks: ["follows", "timer", "tally"],
       expect:
@@ -75,7 +75,7 @@ export const firstElection = {
       seen: (moment) => allAskInVain(moment) && "nobody leads, and every member asks in vain",
     },
     {
-      say: () => "Heal the network, and watch the timers race.",
+      say: "Heal the network, and watch the timers race.",
       run: () => [HEAL],
       marks: [...ELECTION, "request"],
       expect: "The member with the shortest arc asks first, and usually wins. Any of them can.",
@@ -83,7 +83,7 @@ export const firstElection = {
       seen: (moment, c) => hasToldElection(moment, c.term, c.history) && everybodyFollows(moment) && leads(moment),
     },
     {
-      say: () => "Compare this with a cluster that is really new.",
+      say: "Compare this with a cluster that is really new.",
       run: () => [],
       expect: "One difference between etcd and miniraft.",
       why: differenceWords,

@@ -2,7 +2,7 @@
 
 import { fitted, lostServerAdvice } from "./absence.js";
 import { commandOf, copyableCommand } from "./command.js";
-import { html, setText } from "./dom.js";
+import { html, setChildren, setText } from "./dom.js";
 import { alternatives } from "./preparation.js";
 import { actionLine } from "./shell.js";
 import { list } from "./words.js";
@@ -57,11 +57,10 @@ export class Instructions {
 
   /** @type {(lines: string[], others: string[][]) => void} */
   show(lines, others) {
-    fill(this.lines, lines.map(copyableCommand));
-    fill(
-      this.otherwise,
-      others.map(([words, line]) => html("p", {}, words, commandOf(line))),
-    );
+    // By their text, because a button notes in its class that it has copied.
+    setChildren(this.lines, lines.map(copyableCommand), "textContent");
+    const rows = others.map(([words, line]) => html("p", {}, words, commandOf(line)));
+    setChildren(this.otherwise, rows);
   }
 }
 
@@ -85,12 +84,4 @@ export class LostServer {
     setText(this.#words, words);
     this.#instructions.show([line], others);
   }
-}
-
-/**
- * Changes the place only if its text differs, to preserve a selection.
- * @type {(place: Element, children: Element[]) => void}
- */
-function fill(place, children) {
-  if (place.textContent !== children.map((child) => child.textContent).join("")) place.replaceChildren(...children);
 }

@@ -72,7 +72,7 @@ const putWithOnly =
  * @type {(action: Action, size: number, cluster: Cluster) => Action}
  */
 const resizing = (action, size, { source }) =>
-  source === "compose" ? { ...action, size, line: COMPOSE_SIZES[size] } : action;
+  source === "compose" ? { ...action, line: COMPOSE_SIZES[size] } : action;
 
 /** @type {Step[]} */
 export const STEPS = [
@@ -260,5 +260,5 @@ export function introductionFor(cluster) {
   const about =
     `See in ${steps.length} short steps how it keeps data safe when machines fail. ` +
     "The circles show a live cluster, and you get to break it.";
-  return { title: INTRODUCTION, heading: "New to etcd?", about, needs: 3, size: 3, uses: USES, isLoose: true, steps };
+  return { title: INTRODUCTION, heading: "New to etcd?", about, size: 3, uses: USES, isLoose: true, steps };
 }

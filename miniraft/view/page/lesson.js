@@ -1,6 +1,6 @@
 // What a step of a lesson wants of the picture, and the parts around the picture that only lessons have.
 
-import { byId, html } from "./dom.js";
+import { byId, html, setChildren } from "./dom.js";
 
 /** @import { Card } from "./copies.js" */
 /** @import { Action, Answer, Member, Moment } from "./types.js" */
@@ -12,10 +12,12 @@ import { byId, html } from "./dom.js";
  * @property {string[]} marks all that the picture draws besides the members, and all that its legend may have: the
  *   legend's `data-mark`s, and "way", "index" and "seats", which have their own words
  * @property {number} since nothing earlier is shown
+ * @property {number} timelineSince the same for the timeline
  * @property {Card[]} cards
  * @property {number} cardRows the most that a card has in this lesson; there is always room for so many
  * @property {number} panelRows the same for the members in a panel below the picture
  * @property {Write[]} writes
+ * @property {boolean} isOfModule the module's own panel takes the place of the picture
  * @property {number[]} [sizes] of the clusters to compare, in place of the members
  * @property {number} [time] to show instead of the present, in slow motion
  * @property {[string, boolean][]} [stations] of an election, each with whether it has been passed
@@ -27,22 +29,13 @@ export const draws = (lesson, mark) => !lesson || lesson.marks.includes(mark);
 /** @type {(lesson: Lesson | null, moment: Moment) => void} */
 export function drawLesson(lesson, moment) {
   document.body.classList.toggle("taught", Boolean(lesson));
+  document.body.classList.toggle("of-module", Boolean(lesson?.isOfModule));
   byId("stage")?.style.setProperty("--panel-rows", String(lesson?.panelRows ?? 0));
-  const hasSeats = Boolean(lesson?.marks.includes("seats"));
-  byId("majority")?.toggleAttribute("hidden", !hasSeats);
-  fill("majority", hasSeats ? [seats(moment)] : []);
-  fill(
-    "sizes",
-    (lesson?.sizes ?? []).map((size) => sizeRow(size, moment)),
-  );
+  setChildren(byId("majority"), lesson?.marks.includes("seats") ? [seats(moment)] : []);
+  const sizes = lesson?.sizes?.map((size) => sizeRow(size, moment));
+  setChildren(byId("sizes"), sizes ?? []);
   const writes = lesson?.marks.includes("way") ? [] : (lesson?.writes ?? []);
-  fill("told", [...writes.map(writeLine), ...(lesson?.stations ? [electionLine(lesson)] : [])]);
-}
-
-/** @type {(id: string, children: HTMLElement[]) => void} */
-function fill(id, children) {
-  const [place, wanted] = [byId(id), html("div", {}, ...children)];
-  if (place && place.innerHTML !== wanted.innerHTML) place.replaceChildren(...children);
+  setChildren(byId("told"), [...writes.map(writeLine), ...(lesson?.stations ? [electionLine(lesson)] : [])]);
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { cellOf, columnsOf, isBookkeeping, labelOf } from "./columns.js";
 import { explained } from "./glossary.js";
-import { byId, html } from "./dom.js";
+import { byId, html, setChildren } from "./dom.js";
 import { termClass } from "./words.js";
 
 const NAME_WIDTH = 58;
@@ -73,8 +73,7 @@ function drawLegend(table, hasNoWrite) {
     ...[...terms].sort((one, other) => one - other).map((term) => item(`cell applied ${termClass(term)}`, "", `term ${term}`)),
     ...LEGEND.filter(([cells]) => table.querySelector(`td.cell:not(.none)${cells}`)).map(([, ...sample]) => item(...sample)),
   ];
-  const legend = html("ul", {}, ...items);
-  if (legend.innerHTML !== byId("logs-legend").innerHTML) byId("logs-legend").replaceChildren(...items);
+  setChildren(byId("logs-legend"), items);
 }
 
 function line({ name, log, answers, refusal }, columns, logs, leader) {

@@ -6,13 +6,17 @@ import {
   answers,
   everybodyFollows,
   get,
+  kill,
   leads,
   leftUncommitted,
   of,
   put,
+  reading,
   refused,
+  restart,
   unlessKeptFromOthers,
   unlessValueIs,
+  writing,
 } from "./scenarios.js";
 import { ELECTION } from "./staging.js";
 import { entryAt } from "./way.js";
@@ -72,11 +76,8 @@ const grownTo = (total) => (moment) =>
 
 /** @type {Step} */
 const WRITE_FIRST = {
-  say: () => "Write a key while all members are connected.",
-  run: () => [put("colour", "blue")],
+  ...writing("Write a key while all members are connected.", "colour", "blue", "OK, and one more entry in every log."),
   shows: "logs",
-  expect: "OK, and one more entry in every log.",
-  seen: acknowledged,
 };
 
 /** @type {Scenario[]} */
@@ -94,12 +95,12 @@ export const majorities = [
         shows: "logs",
         marks: ["follows", "copy", "way"],
         expect: "No OK. The entry for “fruit” is in its log with a dashed border: not committed.",
-        why: "It leads for another election timeout, and appends the entry. No majority confirms it.",
+        why: "It went on leading for an election timeout, and appended the entry. But no majority could confirm it.",
         tooLate: "The leader had stepped down before the write reached it.",
         seen: leftUncommitted("fruit"),
       },
       {
-        say: () => "Compare the logs.",
+        say: "Compare the logs.",
         run: () => [],
         shows: "logs",
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
@@ -117,14 +118,16 @@ export const majorities = [
         seen: acknowledged,
       },
       {
-        say: () => "Heal the network.",
+        say: "Heal the network.",
         run: () => [HEAL],
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         keys: ["fruit"],
         shows: "logs",
         marks: ["follows", "copy"],
         expect: "The entry for “fruit” is overwritten with the new leader's.",
-        why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
+        why:
+          "The entry never reached a majority, so it was not committed, and no client was told that it had " +
+          "succeeded. Where logs differ, the leader's log is right.",
         seen: (moment, c) =>
           !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "fruit" && term === c.term)) &&
           logsAgree(moment),
@@ -133,7 +136,6 @@ export const majorities = [
   },
   {
     title: "Split five members 3 + 2",
-    needs: 5,
     size: 5,
     uses: ["partition", "key"],
     about: "The network breaks, and every member keeps running. Which side may go on?",
@@ -163,7 +165,7 @@ export const majorities = [
         seen: refused,
       },
       {
-        say: () => "Heal the network.",
+        say: "Heal the network.",
         run: () => [HEAL],
         keys: ["colour"],
         shows: "logs",
@@ -181,7 +183,6 @@ export const majorities = [
   },
   {
     title: "Split four members 2 + 2",
-    needs: 4,
     size: 4,
     uses: ["partition", "key"],
     about: "Is a fourth member better than three? All four keep running, and the network breaks in the middle.",
@@ -210,7 +211,7 @@ export const majorities = [
         seen: refused,
       },
       {
-        say: () => "Heal the network.",
+        say: "Heal the network.",
         run: () => [HEAL],
         marks: ELECTION,
         expect: "They elect a leader.",
@@ -221,21 +222,17 @@ export const majorities = [
   },
   {
     title: "Grow from one to three",
-    needs: 1,
     size: 1,
     uses: ["add", "kill", "restart", "key"],
     hurried: true,
     about: "Members join one at a time, and each changes the majority. When does the cluster become safer?",
     steps: [
       {
-        say: () => "Write a key to the only member.",
-        run: () => [put("colour", "blue")],
+        ...writing("Write a key to the only member.", "colour", "blue", "OK: one of one is a majority."),
         marks: ["copy", "way"],
-        expect: "OK: one of one is a majority.",
-        seen: acknowledged,
       },
       {
-        say: () => "Add a second member.",
+        say: "Add a second member.",
         run: () => [{ command: "add", member: "" }],
         marks: ["follows", "copy", "seats"],
         expect: "It receives the log. The quorum is 2, so the cluster still cannot lose a member.",
@@ -243,7 +240,7 @@ export const majorities = [
         seen: grownTo(2),
       },
       {
-        say: () => "Add a third.",
+        say: "Add a third.",
         run: () => [{ command: "add", member: "" }],
         marks: ["follows", "copy", "seats"],
         expect: "The quorum stays 2. Now the cluster can lose one.",
@@ -252,20 +249,14 @@ export const majorities = [
       },
       {
         say: (c) => `Kill the first member, ${c.leader}.`,
-        run: (c) => [{ command: "kill", member: c.leader }],
+        run: (c) => [kill(c.leader)],
         expect: "One of the new members leads.",
         seen: (moment, c) => moment.leader && moment.leader.name !== c.leader && leads(moment),
       },
-      {
-        say: () => "Read.",
-        run: () => [get("colour")],
-        spoiled: unlessValueIs("colour", "blue"),
-        expect: "blue, from members that did not exist when it was written.",
-        seen: answers("blue"),
-      },
+      reading("colour", "blue", "blue, from members that did not exist when it was written."),
       {
         say: (c) => `Bring ${c.leader} back.`,
-        run: (c) => [{ command: "restart", member: c.leader }],
+        run: (c) => [restart(c.leader)],
         expect: "It follows the new leader.",
         seen: logsAgree,
       },

@@ -2,7 +2,7 @@
 
 import { now } from "./connection.js";
 
-export const PACES = { slow: 2000, normal: 900, fast: 250 }; // milliseconds per event
+const PACES = { slow: 2000, normal: 900, fast: 250 }; // milliseconds per event
 
 export class Playback {
   #timer = null;
@@ -13,6 +13,7 @@ export class Playback {
     this.time = null; // null: live
     this.pace = "normal";
     this.span = 120_000; // length of the timeline's window in milliseconds; Infinity: everything
+    this.since = 0; // the timeline shows nothing earlier
     this.end = null; // end of the window while it is fixed; null: now
   }
 
@@ -32,7 +33,7 @@ export class Playback {
   // Returns the range of time that the timeline shows.
   window(now) {
     const end = this.end ?? now;
-    const begin = Math.min(this.history?.begin ?? end, end);
+    const begin = Math.min(Math.max(this.history?.begin ?? end, this.since), end);
     return { from: Math.max(begin, end - this.span), until: Math.max(end, begin + 5000) };
   }
 

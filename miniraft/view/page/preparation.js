@@ -66,17 +66,6 @@ export function alternatives(cluster, { command, member = "" }) {
   ].filter(([, line]) => line);
 }
 
-/**
- * Whether a command that was typed in a terminal has had its effect.
- * @param {Action} action
- * @param {Moment} moment
- */
-export function hasHappened({ command, member, size }, { members }) {
-  if (size) return members.length === size;
-  const answers = Boolean(members.find(({ name }) => name === member)?.answers);
-  return answers === (command === "restart" || command === "resume");
-}
-
 /** @type {(scenario: Pick<Scenario, "uses" | "hurried">, cluster: Cluster) => boolean} */
 export const isPossible = ({ uses = [], hurried }, cluster) =>
   uses.every((command) => (hurried ? cluster.can.includes(command) : offers(cluster, command)));

@@ -16,7 +16,8 @@ const isWrite = ({ operation, write }) => operation === "put" || Boolean(write);
 const isSplit = ({ post }) => post === "/partition";
 
 /**
- * A step that names no key is about the same keys as the step before it.
+ * A step that names no key is about the same keys as the step before it. They are read even if the step does not show
+ * them, because a member that fails now shows its last copy in a later step.
  * @param {{step: Step, actions: Action[]}[]} steps those of the lesson so far; the last one is shown
  * @returns {{marks: string[], keys: string[]}}
  */
@@ -28,10 +29,11 @@ export function stagingOf(steps) {
   const marks = step.marks ? [...step.marks] : ["follows"];
   if (!step.marks) {
     if (keys.length) marks.push("copy");
-    // Only a member that has failed or was cut off can miss a write.
-    if (firstFault >= 0 && all.slice(firstFault).some(isWrite)) marks.push("behind");
+    // Only a member that has failed or was cut off can miss a write. A step that reads a stale copy names its marks.
+    const isRead = actions.some(({ operation }) => operation === "get");
+    if (!isRead && firstFault >= 0 && all.slice(firstFault).some(isWrite)) marks.push("behind");
     if (actions.some(isWrite)) marks.push("entry", "way");
   }
   if (actions.some(changesNetwork) || all.filter(changesNetwork).slice(-1).some(isSplit)) marks.push("rift");
-  return { marks, keys: marks.includes("copy") ? keys : [] };
+  return { marks, keys };
 }

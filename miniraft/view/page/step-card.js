@@ -1,6 +1,6 @@
 // Shows one step of a lesson: what to do, and then what has happened and why.
 
-import { setFlag } from "./command.js";
+import { AT_ITEMS, setCommand } from "./command.js";
 import { html, setAttributes, setClass, setText, syncChildren } from "./dom.js";
 import { setExplained } from "./glossary.js";
 import { forButton, Instructions, linesOf } from "./instructions.js";
@@ -107,7 +107,7 @@ export class StepCard {
     setExplained(this.#result, found && step.expect ? `✓ ${found}` : found);
     setExplained(this.#why, attempt?.reason);
     this.#quote.hidden = !attempt?.quote;
-    setFlag(this.#quote, attempt?.quote);
+    setCommand(this.#quote, attempt?.quote, AT_ITEMS);
   }
 
   /** @param {Screen} screen */

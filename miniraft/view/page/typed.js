@@ -62,8 +62,8 @@ export function outcomeOf(action, known, baseline) {
   return entry ? { ok: true, index: entry.index } : { ok: false, is_unknown: true };
 }
 
-/** @type {(action: Action, known: Known) => boolean | null} */
-function hasChangedMember({ command = "", member: name }, { now, cluster }) {
+/** @type {(action: Action, known: Pick<Known, "now" | "cluster">) => boolean | null} */
+export function hasChangedMember({ command = "", member: name }, { now, cluster }) {
   const member = now.members.find((each) => each.name === name);
   if (!member) return null;
   if (command === "restart" || command === "resume") return member.status === "running";

@@ -128,7 +128,6 @@
  * @property {string} [post]
  * @property {Record<string, any>} [body]
  * @property {string} [line]
- * @property {number} [size] for a line that adds or removes members: how many there are afterwards
  * @property {(known: Known) => boolean} [hasEffect] for a POST: whether its line has been typed in a terminal
  */
 
@@ -188,7 +187,7 @@
  * @property {string} [heading] of its cover, in place of the title
  * @property {string} about
  * @property {boolean} [isLoose] each step stands alone, so it can be skipped or repeated, and a slip costs only that step
- * @property {number} needs the least number of members
+ * @property {number} [needs] the least number of members
  * @property {number} [size] the exact number of members; the page adds or removes some first
  * @property {string[]} [uses] what the source must be able to do, as in `Cluster.can`
  * @property {boolean} [hurried] the source must do it itself, as there is no time to type a command

@@ -23,7 +23,7 @@ export function size(bytes) {
 }
 
 // Whether the viewer reaches no member and runs none, so that the cluster may be in any state.
-export const isOutOfReach = ({ members }) => members.every(({ state }) => state === "unreachable");
+const isOutOfReach = ({ members }) => members.every(({ state }) => state === "unreachable");
 
 function marginWords({ canLose, refusing, alarms, leader }) {
   if (refusing.length) return `no access to ${refusing.length}`;

@@ -1,15 +1,19 @@
-"""Makes the screenshots of the web UI in docs/images, from real members. The first needs Docker.
+"""Makes the screenshots of the web UI in docs/images, from real members.
 
-python -m tests.learn.cluster.page_picture
+python -m tests.learn.cluster.page_picture [election] [partition] [kubernetes]
+
+The first needs Docker, and the last the programs of Kubernetes. Without a name, it makes all three.
 """
 
+import sys
 import tempfile
 from pathlib import Path
 
+from tests.learn.cluster.lesson_pictures import new_cluster
 from tests.support.browser import running_browser, wait_for_text
 from tests.support.compose import ComposeCluster
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import ROOT, running
+from tests.support.local_cluster import ROOT
 from tests.support.scenarios import prepare_scenario, run_step
 
 IMAGES = ROOT / "docs" / "images"
@@ -45,7 +49,7 @@ def take_election():
             cluster.destroy()
 
 
-def take_partition(page, _cluster):
+def take_partition(page):
     """Five members, with the leader cut off in a minority."""
     prepare_scenario(page, "A leader is cut off")
     for index in range(3):  # up to the comparison of the logs
@@ -56,20 +60,30 @@ def take_partition(page, _cluster):
     page.screenshot(path=IMAGES / "cluster-page.png", clip=clip, full_page=True)
 
 
-def run(take, nodes, **page_options):
-    words = ("--nodes", str(nodes), "--base-port", str(free_ports(11)[0] + 1))
-    with tempfile.TemporaryDirectory() as directory, running(Path(directory), *words) as cluster:
-        url = cluster.wait_for("^web url=").partition("=")[2]
-        cluster.wait_for("^ready ")
-        with running_browser() as browser:
-            page = browser.new_page(**page_options)
-            page.set_default_timeout(120_000)
-            page.goto(url)
-            take(page, cluster)
-        cluster.stop()
+def take_control_plane(page):
+    """The node of the active controller-manager has been killed, and its lease has not yet run out."""
+    page.locator("#scenario option", has_text="Kubernetes").first.wait_for(state="attached")
+    prepare_scenario(page, "Kubernetes: a node dies")
+    for index in range(2):
+        run_step(page, index)
+    page.locator("#plane").screenshot(path=IMAGES / "kubernetes-page.png")
 
+
+def run(take, cluster):
+    with cluster as url, running_browser() as browser:
+        # Messages in flight would cover the labels.
+        page = browser.new_page(viewport={"width": 1400, "height": 860}, reduced_motion="reduce")
+        page.set_default_timeout(120_000)
+        page.goto(url)
+        take(page)
+
+
+PICTURES = {
+    "election": take_election,
+    "partition": lambda: run(take_partition, new_cluster(5)),
+    "kubernetes": lambda: run(take_control_plane, new_cluster(3, kubernetes=True)),
+}
 
 if __name__ == "__main__":
-    take_election()
-    # Messages in flight would cover the labels.
-    run(take_partition, 5, viewport={"width": 1400, "height": 860}, reduced_motion="reduce")
+    for name in sys.argv[1:] or PICTURES:
+        PICTURES[name]()

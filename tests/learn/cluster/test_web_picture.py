@@ -218,14 +218,31 @@ def test_a_screen_has_one_step_with_its_keys_and_its_panel_and_the_picture_stays
         page.locator("[data-copy]", has_text=key).first.wait_for()
         screens.append(page.evaluate(SCREEN))
         assert (screens[-1]["keys"], screens[-1]["panels"]) == ([key], ["logs"])
+        assert page.locator("#answers li").count() == 0, "only the step tells its answer"
     assert all(screen["isInView"] and screen["stage"] == screens[0]["stage"] for screen in screens), screens
     assert screens[0]["legend"] == ["copy", "follows", "entry"]
     assert results[1] not in page.locator("#guide").inner_text()
     page.get_by_role("button", name="Step 2 of 5").click()
     assert result_of(page, 1) == results[1]
+    page.locator("[data-copy]", has_text="fruit").first.wait_for()
+    page.get_by_role("button", name="Step 1 of 5").click()
+    page.locator("[data-copy]", has_text="colour").first.wait_for()
+    assert page.locator("#way").text_content() == "", "a later write is not shown as that of the first step"
     page.get_by_role("button", name="leave").click()
     page.locator("#why").wait_for()
     assert page.evaluate(SCREEN)["panels"] == []
+
+
+def test_the_timeline_of_a_step_begins_with_its_lesson(page):
+    prepare_scenario(page, "A paused leader")
+    run_step(page, 0)
+    page.locator("#lanes .flag").first.wait_for(state="attached")
+    prepare_scenario(page, "Kill the leader")
+    run_step(page, 0)
+    assert page.locator("#lanes .flag").count() == 0
+    page.get_by_role("button", name="leave").click()
+    page.get_by_text("who led when").click()
+    page.locator("#lanes .flag").first.wait_for(state="attached")
 
 
 def test_a_put_that_fails_does_not_take_the_place_of_a_key_on_the_cards(cluster, page):
