@@ -189,6 +189,7 @@ OTHERS_PROGRAMS = (
     "head",
     "helm",
     "install",
+    "journalctl",
     "kind",
     "kubectl",
     "make",

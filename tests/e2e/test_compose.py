@@ -623,7 +623,7 @@ def test_without_quorum_no_volume_is_deleted_and_one_member_forces_a_new_cluster
 
 
 def test_backup_and_restore_with_the_real_tools(healthy):
-    """As in docs/operating/docker.md, with etcdctl on the host and etcdutl mounted into the containers."""
+    """With etcdctl on the host, and etcdutl mounted into the containers."""
     directory = healthy.directory
     healthy.put("n1", "restored", "yes")
     tls = ("--cacert=ca.crt", "--cert=client.crt", "--key=client.key")
