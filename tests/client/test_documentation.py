@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import select
 import signal
 import subprocess
 import sys
@@ -239,18 +238,11 @@ def test_a_work_queue_loses_no_job_whose_key_is_reused(cluster, client):
 
 
 def test_the_quick_start(cluster):
-    """Runs in a subprocess; its last loop prints the changes made by other clients."""
+    """The page's program with a transaction, on a cluster that etcdctl's variable names."""
     cluster.heal()
     cluster.clear(prefix("stock/"))
-    code = re.search(r"```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)[1]
-    code = code.replace("10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379", ",".join(cluster.endpoints))
-    with subprocess.Popen([sys.executable, "-u", "-c", code], stdout=subprocess.PIPE, text=True) as program:
-        try:
-            assert program.stdout.readline() == "7\n"
-            assert program.stdout.readline().startswith("b'stock/42' b'7' ")
-            assert program.stdout.readline().startswith("True ")
-            while select.select([program.stdout], [], [], 0.1)[0] == []:
-                revision = cluster.put("stock/42", "5")
-            assert int(program.stdout.readline().split()[0]) <= revision
-        finally:
-            program.kill()
+    code = re.search(r"```python\n(# sell.py\n.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)[1]
+    environment = os.environ | {"ETCDCTL_ENDPOINTS": ",".join(cluster.endpoints)}
+    command = [sys.executable, "-c", code]
+    printed = subprocess.check_output(command, env=environment, text=True, timeout=PATIENCE_SECONDS)
+    assert printed == "True\nb'stock/42' b'6'\n"

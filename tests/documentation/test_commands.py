@@ -17,7 +17,7 @@ import pytest
 from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.environments import prepare_environment
-from tests.documentation.pages import blocks, recipe
+from tests.documentation.pages import blocks, procedure, recipe
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
@@ -25,11 +25,13 @@ PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "d
 # No block of these pages is run with its page, so their blocks need no title.
 FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade")
 BY_HAND = "Three members with TLS"
+CLIENT = "docs/programming/client.md"
 MIGRATION = "tests/documentation/before_migration/one_member.md"
 RESTORE_BY_HAND = "tests/documentation/exercises/restore_by_hand.md"
 pytestmark = [pytest.mark.real_time, pytest.mark.timeout(1800)]
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+_READY = "ready to serve client requests"
 _WITH_LOOPBACK = """
 import fcntl, os, socket, struct, sys
 with socket.socket() as any_socket:
@@ -54,6 +56,8 @@ def run_page(clone, *arguments, shell=""):
     environment = ENVIRONMENT
     if {MIGRATION, "Backup and restore"} & set(arguments):
         environment = environment | {"PATH": f"{real_binary('etcd').parent}:{environment['PATH']}"}
+    if CLIENT in arguments:  # its reader has installed miniraft with pip
+        environment = environment | {"PATH": f"{clone}/.venv/bin:{environment['PATH']}"}
     wrapper = (*_IN_NAMESPACE, sys.executable, "-c", _WITH_LOOPBACK)
     type_in(clone, environment, *arguments, wrapper=wrapper, shell=shell)
 
@@ -80,6 +84,7 @@ def test_the_readme(clone, shell):
         "docs/learning/guide.md",
         RESTORE_BY_HAND,
         "docs/reference/json-api.md",
+        "docs/reference/errors.md",
         "docs/operating/monitoring.md",
         MIGRATION,
         "docs/operating/backups.md",
@@ -96,7 +101,7 @@ def test_a_whole_page(clone, page):
 @pytest.mark.parametrize(
     ("page", "section"),
     [
-        *sections("docs/programming/client.md"),
+        *sections(CLIENT),
         *(found for found in sections("docs/operating/members.md") if found[1] != BY_HAND),
         *sections("docs/operating/certificates.md"),
     ],
@@ -111,6 +116,27 @@ def test_three_members_by_hand_as_reached_from_the_readme(clone, tmp_path):
     page = tmp_path / "members.md"
     page.write_text(f"```sh\nmake cluster\n```\n## {BY_HAND}{section}")
     run_page(clone, page, BY_HAND)
+
+
+def test_three_machines_form_a_cluster_and_start_again(clone, tmp_path):
+    """Each machine is a directory and a loopback address."""
+    create, choose, start, *connect, check = procedure("members.md", "On three machines")
+    lines = [". .venv/bin/activate", create, *connect]
+    for name in ("m1", "m2", "m3"):
+        lines.append(f"mkdir -p {name}/tls && cp cluster-tls/{{ca.crt,peer-ca.crt,{name}-*}} {name}/tls")
+    for later_flag in ("", "--initial-cluster-state=existing"):
+        for number in "123":
+            own = choose.replace("m1", f"m{number}").replace("10.0.0.1", f"10.0.0.{number}")
+            lines.append(f"(cd m{number}; {own}; exec {start} {later_flag} 2>log) & echo $! > m{number}/pid")
+        lines += [
+            f"until grep -qs '{_READY}' m1/log && grep -qs '{_READY}' m2/log && grep -qs '{_READY}' m3/log; "
+            "do sleep 0.1; done",
+            f"test \"$({check} 2>&1 | grep -c 'is healthy')\" = 3",
+            "cat m?/pid | xargs kill; wait; rm m?/log",
+        ]
+    page = tmp_path / "page.md"
+    page.write_text("```sh\n" + "\n".join(lines).replace("10.0.0.", "127.0.1.") + "\n```\n")
+    run_page(clone, page)
 
 
 def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
@@ -196,6 +222,7 @@ OTHERS_PROGRAMS = (
     "mkdir",
     "mv",
     "openssl",
+    "pip",
     "printf",
     "python3",
     "ssh",

@@ -4,6 +4,7 @@ import re
 import shlex
 import subprocess
 import sys
+from string import Template
 
 import pytest
 
@@ -69,6 +70,10 @@ def test_giving_up_a_restore_brings_back_the_old_data_or_fails(tmp_path):
 def test_the_service_continues_the_member_that_was_started_by_hand():
     page = (ROOT / "docs" / "operating" / "members.md").read_text().replace("\\\n", " ")
     (line,) = re.findall(r"ExecStart=(.*)", page)
-    by_hand = recipe("members.md", "--data-dir m1.etcd").replace("\\\n", " ")
+    by_hand = recipe("members.md", "${NAME}.etcd").replace("\\\n", " ")
+    (variables,) = re.findall(r"Environment=(.*)", page)
+    assert recipe("members.md", "export NAME=").split() == ["export", *variables.split()]
+    values = dict(variable.split("=") for variable in variables.split())
+    service, by_hand = (Template(command).substitute(values) for command in (line, by_hand))
     *_, old_directory, new_directory = recipe("members.md", "mv -T").partition(" && ")[0].split()
-    assert line.split()[1:] == by_hand.replace(old_directory, new_directory).split()[1:]
+    assert service.split()[1:] == shlex.split(by_hand.replace(old_directory, new_directory))[1:]

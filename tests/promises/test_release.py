@@ -26,6 +26,12 @@ def test_the_package_has_the_version_and_it_is_higher_than_the_last_release():
     assert f"\n## {RELEASE}\n" in (ROOT / "CHANGELOG.md").read_text()
 
 
+def test_each_entry_of_the_changelog_begins_with_whom_it_concerns():
+    entries = [line for line in (ROOT / "CHANGELOG.md").read_text().splitlines() if line.startswith("- ")]
+    assert entries
+    assert [entry for entry in entries if not entry.startswith("- **If ")] == []
+
+
 def test_the_manual_and_the_chart_roll_only_from_the_last_release():
     assert f"older than {LAST_VERSION}, follow" in (ROOT / "docs" / "operating" / "upgrade.md").read_text()
     checks = (ROOT / "chart" / "templates" / "upgrade-checks.yaml").read_text()
