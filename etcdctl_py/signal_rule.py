@@ -94,8 +94,13 @@ class SignalRule:
 
     def tell_the_unaware(self, running: Mapping[int, int], seconds_since_exit: float) -> Sending:
         """Returns the SIGTERM for those awaited processes that nothing else is going to stop."""
-        is_due = self._is_interrupted or seconds_since_exit >= WORKERS_GRACE_SECONDS
-        unaware = self.awaited(running) - self._stopping(running) if is_due else set()
+        unaware: set[int] = set()
+        if self._is_interrupted:
+            unaware = running.keys() - self._stopping(running)
+        elif seconds_since_exit >= WORKERS_GRACE_SECONDS:
+            unaware = (self._workers & running.keys()) - self._stopping(running)
+            # What a worker has started since the request may be its cleanup. It is told if it is left behind.
+            self._workers = family_of(self._workers, running)
         self._heard[signal.SIGTERM] |= unaware
         return Sending(unaware, signal.SIGTERM)
 

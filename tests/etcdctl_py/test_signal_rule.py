@@ -151,6 +151,18 @@ def test_a_worker_that_has_not_ended_after_the_grace_period_gets_one_sigterm(num
     assert job.got == {COMMAND: [number], WORKER: [SIGTERM]}
 
 
+def test_the_end_of_the_grace_period_spares_a_program_that_a_workers_cleanup_runs():
+    job = Job(WORKER)
+    job.signal(SIGTERM, to_group=False)
+    job.running[CLEANUP] = WORKER
+    job.end(COMMAND, 0)
+    assert job.wait(WORKERS_GRACE_SECONDS) == {WORKER, CLEANUP}
+    assert job.got == {COMMAND: [SIGTERM], WORKER: [SIGTERM]}
+    assert job.end(WORKER) == {CLEANUP}
+    job.wait(WORKERS_GRACE_SECONDS)
+    assert job.got[CLEANUP] == [SIGTERM]
+
+
 @each_of(REQUESTS_TO_STOP)
 def test_a_worker_that_has_heard_the_signal_may_clean_up_for_as_long_as_it_needs(number):
     job = Job(WORKER)
