@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import math
 import time
 from contextlib import contextmanager, suppress
@@ -12,6 +13,7 @@ from miniraft.cli.endpoints import check_tls_flags, http_context, tls_files, url
 from miniraft.cli.failure import CommandError, server_error
 from miniraft.cli.options import DAY_SECONDS
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
+from miniraft.client.connection import Login
 from miniraft.client.transport.interfaces import ConnectionFailure
 from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
 from miniraft.common.advice import Advice, Setting
@@ -82,6 +84,17 @@ class Cluster:
         )
         member._may_count_members = False  # or a command for each endpoint would repeat the count
         return member
+
+    def with_own_login(self) -> Cluster:
+        """Returns a copy that has the present token, but renews it by itself.
+
+        Otherwise all who share a login wait for one renewal, even if that has gone to a learner, which
+        refuses it.
+        """
+        other = copy.copy(self)
+        if login := self.client._connection.login:
+            other.client = self.client._with(login=Login(login.user, login.password, login.token))
+        return other
 
     def lost_quorum(self, timeout_seconds: float = _COUNT_SECONDS) -> LostQuorum | None:
         """Asks the endpoints why they have no leader. Returns None if they have one, or do not tell."""

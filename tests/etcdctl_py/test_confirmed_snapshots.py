@@ -9,7 +9,7 @@ from miniraft.client import Client, UnavailableError
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.testing import EtcdCluster
 from tests.etcdctl_py.members import without_quorum
-from tests.support.etcdctl import run_ours, run_real
+from tests.support.etcdctl import run_ours, run_real, running
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -86,16 +86,16 @@ def test_the_client_leaves_a_member_that_is_cut_off():
 
 
 @contextlib.contextmanager
-def voter_and_learner(directory, etcd=None):
+def voter_and_learner(directory, etcd=None, flags=()):
     with Processes(directory) as processes:
         voter, learner = processes.new("voter"), processes.new("learner")
         if etcd:
             voter.launcher = learner.launcher = (etcd,)
             voter.program = learner.program = ()
-        voter.start(initial_cluster(voter))
+        voter.start(initial_cluster(voter), "new", *flags)
         addition = pb.MemberAddRequest(peerURLs=[learner.peer_url], isLearner=True)
         voter.call("Cluster/MemberAdd", addition, pb.MemberAddResponse)
-        learner.start(initial_cluster(voter, learner), "existing")
+        learner.start(initial_cluster(voter, learner), "existing", *flags)
         learner.status()
         yield voter, learner
 
@@ -139,6 +139,17 @@ def test_a_backup_logs_in_at_the_voter_wherever_the_learner_is_listed(tmp_path):
                 "--endpoints", endpoints, "--user=root:secret", "backup", str(tmp_path / "backups")
             )
             assert (done.code, voter.client.encode() in done.out) == (0, True), done.error_text
+
+
+def test_a_repeated_backup_renews_its_token_beside_a_learner(tmp_path):
+    with voter_and_learner(tmp_path, flags=("--auth-token-ttl=2",)) as (voter, learner):
+        for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+            assert run_ours("--endpoints", voter.client, *words.split()).code == 0
+        flags = (f"--endpoints={learner.client},{voter.client}", "--user=root:secret")
+        with running(tmp_path, *flags, "backup", str(tmp_path / "backups"), "--every=5s") as run:
+            for count in (1, 2, 3, 4):
+                run.wait_for(b"Saved", count)
+                assert b"no backup" not in run.err
 
 
 def test_the_advice_for_a_learner_changes_no_address(tmp_path):
