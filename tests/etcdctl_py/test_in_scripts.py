@@ -142,3 +142,9 @@ def test_a_flag_may_override_the_variables_of_a_container(address):
     environment = {"ETCDCTL_ENDPOINTS": "127.0.0.1:1"}
     assert "conflicting" in run_ours(*words, environment=environment).last_error
     assert run_ours(*words, environment=environment | {"MINIRAFT_FLAGS_OVERRIDE": "1"}).out == b"OK\n"
+
+
+@pytest.mark.parametrize("size_bytes", [2_000_000, 5_000_000], ids=["etcd's limit", "gRPC's limit"])
+def test_the_error_for_a_large_value_names_the_flag(address, size_bytes):
+    done = run_ours("--endpoints", address, "put", "large", stdin=b"x" * size_bytes)
+    assert (done.code, "--max-request-bytes" in done.error_text) == (1, True), done.error_text
