@@ -91,7 +91,7 @@ def follow_the_page(cluster, nodes, backup):
         assert outcome.code == 0, outcome.error_text
         return outcome.out.decode().strip()
 
-    def last_line_as_leader(node):
+    def last_line(node):
         """It begins with its time."""
         command = find.replace("journalctl -u patroni", f"cat {shlex.quote(str(node.log_path))}")
         return subprocess.check_output(["sh", "-c", command], text=True)
@@ -100,7 +100,8 @@ def follow_the_page(cluster, nodes, backup):
     assert (stopping, starting) == ("systemctl stop patroni", "systemctl start patroni")
     for node in sorted(nodes, key=Instance.is_primary):
         stop(node)
-    primary = max(nodes, key=last_line_as_leader)
+    latest = max(map(last_line, nodes))
+    (primary,) = (node for node in nodes if f"({node.name})" in latest[latest.rindex("(") :])
     cluster.restore(backup)
     etcdctl(delete)
     primary.start()
