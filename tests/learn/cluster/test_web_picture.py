@@ -467,6 +467,7 @@ def test_members_come_and_go_without_a_reload(page):
     wait_for_text(page, "[data-log=n4] td", "put earlier 1snapshot ✓")
     wait_for_text(page, "#logs-legend", "in a snapshot")
     put(page, "new", member="n4")
+    assert page.locator("#ask-put").text_content().startswith("ETCDCTL_ENDPOINTS=http"), "it names n4's URL"
     page.locator("[data-node=n4]").click()
     page.locator("#menu [data-command=remove]").click()
     wait_for_text(page, "#quorum-words", "alive 3/3, quorum 2, can lose 1")
