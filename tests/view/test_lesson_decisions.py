@@ -142,6 +142,20 @@ def test_a_column_of_the_logs_is_as_wide_as_its_term_needs(evaluate):
     assert width(2, "a") < width(63_873_854, "a") == width(2, as_long_as_the_term)
 
 
+def test_the_entry_that_has_overwritten_a_write_can_keep_its_column(evaluate):
+    operations = ("new leader", "put", "new leader", "put")
+    entries = [
+        {"index": index, "term": 2, "operation": word, "key": ""} for index, word in enumerate(operations, 1)
+    ]
+    log = json.dumps({"commit": 4, "applied": 4, "last": 4, "entries": entries})
+
+    def folded(shows_term_start):
+        columns = evaluate(f"columnsOf([{log}], 800, {shows_term_start})")
+        return [column["first"] for column in columns if column["isBookkeeping"]]
+
+    assert (folded("false"), folded("true")) == ([1, 3], [1])
+
+
 def test_nothing_is_told_before_the_winner_has_reported(evaluate):
     statuses = [record for record in succeeded("transfer") if record["kind"] == "answer"]
     assert evaluate("[now.leader.name, story.successionOf(known)]", [*healthy(), *statuses]) == ["n2", None]

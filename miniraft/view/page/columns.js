@@ -49,17 +49,20 @@ const lettersOf = (entry) => Math.max(labelOf(entry).join(" ").trim().length, `t
  * others are.
  * @param {Log[]} logs
  * @param {number} width
+ * @param {boolean} [showsTermStart] whether the first entry of the newest leader has a column of its own too
  */
-export function columnsOf(logs, width) {
+export function columnsOf(logs, width, showsTermStart = false) {
   const newest = Math.max(0, ...logs.map(({ last }) => last));
   const told = logs.flatMap(({ entries }) => entries.map(({ index }) => index));
   const latest = Array.from({ length: Math.min(newest, TOLD_ENTRIES) }, (_, back) => newest - back);
+  const termStarts = logs.flatMap(({ entries }) => entries.filter(({ operation }) => operation === "new leader"));
+  const unfolded = showsTermStart ? Math.max(...termStarts.map(({ index }) => index)) : null;
 
   /** @type {Column[]} */
   const columns = [];
   for (const index of [...new Set(told.length ? told : latest)].sort((one, other) => one - other)) {
     const entries = logs.flatMap((log) => entryIn(log, index) ?? []);
-    const folds = entries.length > 0 && entries.every(isBookkeeping);
+    const folds = entries.length > 0 && entries.every(isBookkeeping) && index !== unfolded;
     const letters = Math.max(LEAST_LETTERS, ...entries.map(lettersOf));
     const own = folds ? BOOKKEEPING_PX : Math.ceil(letters * LETTER_PX) + FRAME_PX;
     const previous = columns.at(-1);

@@ -130,8 +130,8 @@ export const STEPS = [
   {
     say: "A majority is enough",
     idea:
-      "The leader does not wait for everyone. A write of its own term is committed, which means final, once a " +
-      "majority has it: more than half of all members. Of three, that is two.",
+      "The leader does not wait for everyone. A new write is committed, which means final, once a majority " +
+      "has it: more than half of all members. Of three, that is two.",
     begins: { size: 3, down: 1 },
     marks: [...COPIES, "behind", "follows", "entry", "lost", "way", "seats"],
     keys: KEYS,
@@ -153,8 +153,8 @@ export const STEPS = [
     run: ({ before }) => [kill(leaderOf(before))],
     writes: putWithOnly(1),
     seen: (_now, { writes: [write] }) =>
-      `${write.member} has only its own vote, and needs two. Without a leader, it refused your write. ` +
-      "Three members can lose one, but not two.",
+      `${write.member} has only its own vote, and needs two. This page has just sent it a write, which it refused ` +
+      "because it has no leader. Three members can lose one, but not two.",
   },
   {
     say: "Coming back",
@@ -186,6 +186,7 @@ export const STEPS = [
     seen: (_now, { before, copies, writes: [, write] }) =>
       have(copies, followers(before), write) &&
       `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${write.member}. ` +
+        `This page has then sent a write to each side, and only ${write.member} took it. ` +
         "Only one side can have more than half, so only one side goes on.",
   },
   {
@@ -226,13 +227,13 @@ export const STEPS = [
     leavesAllUp: true,
     seen: (now) =>
       `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
-      "a partition could leave two halves that both go on.",
+      "a partition could leave two halves that both go on. Next, you bring both members back.",
   },
   {
     say: "Four are no safer than three",
     idea:
       "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
-      "It takes five to survive two. That is why clusters have three or five members.",
+      "It takes five to survive two. That is why clusters have three or five members, so remove the fourth again.",
     // Compose deletes the container of the fourth before the leader removes it, and then it cannot be started.
     begins: ({ members }, { source }) => (source === "compose" && members[3]?.status === "down" ? { size: 3 } : {}),
     marks: [],

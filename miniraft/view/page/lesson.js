@@ -10,7 +10,7 @@ import { byId, html, setChildren } from "./dom.js";
 /**
  * @typedef {object} Lesson
  * @property {string[]} marks all that the picture draws besides the members, and all that its legend may have: the
- *   legend's `data-mark`s, and "way", "index" and "seats", which have their own words
+ *   legend's `data-mark`s, and "way", "index", "seats" and "term start", which have their own words
  * @property {number} since nothing earlier is shown
  * @property {number} timelineSince the same for the timeline
  * @property {Card[]} cards

@@ -35,15 +35,15 @@ export class Logs {
     this.table = table;
   }
 
-  update(moment, values) {
+  update(moment, values, showsTermStart) {
     const withValues = (log) => log && { ...log, entries: log.entries.map((entry) => ({ ...entry, value: values.of(entry) })) };
     const rows = moment.members.map((member) => ({ ...member, log: withValues(member.log) ?? fromStatus(member.report) }));
     const width = this.table.parentElement.clientWidth - NAME_WIDTH;
-    const state = JSON.stringify([width, moment.leader?.name, rows.map(({ name, log, answers, refusal }) => [name, log, answers, refusal])]);
+    const state = JSON.stringify([width, showsTermStart, moment.leader?.name, rows.map(({ name, log, answers, refusal }) => [name, log, answers, refusal])]);
     if (state === this.#drawn) return;
     this.#drawn = state;
     const logs = rows.flatMap(({ log }) => log ?? []);
-    const columns = columnsOf(logs, width);
+    const columns = columnsOf(logs, width, showsTermStart);
     this.table.replaceChildren(
       html("thead", {}, html("tr", {}, html("th", { scope: "col" }, ...explained("index")), ...columns.map(header))),
       html("tbody", {}, ...rows.map((row) => line(row, columns, logs, moment.leader))),

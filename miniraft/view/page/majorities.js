@@ -123,11 +123,11 @@ export const majorities = [
         spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         keys: ["fruit"],
         shows: "logs",
-        marks: ["follows", "copy"],
-        expect: "The entry for “fruit” is overwritten with the new leader's.",
+        marks: ["follows", "copy", "term start"],
+        expect: "The entry for “fruit” is overwritten with the entry “new leader”, which has the same index.",
         why:
           "The entry never reached a majority, so it was not committed, and no client was told that it had " +
-          "succeeded. Where logs differ, the leader's log is right.",
+          "succeeded. Where logs differ, the leader's log is right. Only now is it certain that the write is lost.",
         seen: (moment, c) =>
           !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "fruit" && term === c.term)) &&
           logsAgree(moment),
@@ -213,8 +213,8 @@ export const majorities = [
       {
         say: "Heal the network.",
         run: () => [HEAL],
-        marks: ELECTION,
-        expect: "They elect a leader.",
+        marks: [...ELECTION, "copy"],
+        expect: "They elect a leader. The copies show whether a write without an OK was applied after all.",
         why: "Four members can lose one, as three can. The fourth only adds a way to fail.",
         seen: logsAgree,
       },

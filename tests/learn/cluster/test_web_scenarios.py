@@ -43,6 +43,9 @@ def test_a_scenario_has_its_expected_results(page, title):
 
     seen = "\n".join(run_scenario(page, title, check_statements))
     assert re.search(".*".join(SCENARIOS[title]), seen, re.DOTALL), seen
+    if title == titles(page)[-1]:
+        page.get_by_role("button", name="Finish").click()
+        wait_for_text(page, ".step.cover", "That was the last lesson")
 
 
 @pytest.mark.timeout(600)
