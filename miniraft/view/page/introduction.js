@@ -186,7 +186,7 @@ export const STEPS = [
     seen: (_now, { before, copies, writes: [, write] }) =>
       have(copies, followers(before), write) &&
       `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${write.member}. ` +
-        `This page has then sent a write to each side, and only ${write.member} took it. ` +
+        `This page then sent a write to each side, and only ${write.member} took it. ` +
         "Only one side can have more than half, so only one side goes on.",
   },
   {
@@ -227,13 +227,13 @@ export const STEPS = [
     leavesAllUp: true,
     seen: (now) =>
       `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
-      "a partition could leave two halves that both go on. Next, you bring both members back.",
+      "a partition could leave two halves that both go on. Next, you bring both back, and remove the fourth member.",
   },
   {
     say: "Four are no safer than three",
     idea:
       "A fourth member raises the majority from 2 to 3, so the cluster still survives only one failure. " +
-      "It takes five to survive two. That is why clusters have three or five members, so remove the fourth again.",
+      "It takes five to survive two. That is why clusters have three or five members.",
     // Compose deletes the container of the fourth before the leader removes it, and then it cannot be started.
     begins: ({ members }, { source }) => (source === "compose" && members[3]?.status === "down" ? { size: 3 } : {}),
     marks: [],

@@ -127,7 +127,7 @@ export const majorities = [
         expect: "The entry for “fruit” is overwritten with the entry “new leader”, which has the same index.",
         why:
           "The entry never reached a majority, so it was not committed, and no client was told that it had " +
-          "succeeded. Where logs differ, the leader's log is right. Only now is it certain that the write is lost.",
+          "succeeded. Where logs differ, the leader's log is right.",
         seen: (moment, c) =>
           !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "fruit" && term === c.term)) &&
           logsAgree(moment),
