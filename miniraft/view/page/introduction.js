@@ -185,8 +185,7 @@ export const STEPS = [
       ],
     seen: (_now, { before, copies, writes: [, write] }) =>
       have(copies, followers(before), write) &&
-      `${leaderOf(before)} has stepped down, and ${list(followers(before))} have elected ${write.member}. ` +
-        `This page then sent a write to each side, and only ${write.member} took it. ` +
+      `${leaderOf(before)} has stepped down, and refused a write. The new leader, ${write.member}, took one. ` +
         "Only one side can have more than half, so only one side goes on.",
   },
   {
