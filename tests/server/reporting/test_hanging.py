@@ -1,6 +1,7 @@
 """A member that hangs says where: in its log during the start, and at any time on SIGQUIT."""
 
 import os
+import re
 import signal
 import sys
 import threading
@@ -8,6 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from miniraft.client import Client
 from miniraft.server.reporting import slow_start
 from miniraft.testing.flags import member_flags
 from tests.support.free_ports import free_port
@@ -57,7 +59,10 @@ def member(directory, *flags, program=MINIRAFT):
 
 def test_sigquit_prints_threads_and_tasks_and_exits_with_2(tmp_path):
     with member(tmp_path) as (process, output):
-        until(lambda: "serving client traffic" in output(), output)
+        serving = until(lambda: re.search(r'serving client traffic.*"address":"(.*?)"', output()), output)
+        # Just after that line, the main task is still running, so its stack would be under its thread.
+        with Client(serving[1], timeout=PATIENCE_SECONDS) as client:
+            client.put("the main task", "waits")
         process.send_signal(signal.SIGQUIT)
         assert process.wait(PATIENCE_SECONDS) == 2
         threads, _, tasks = output().partition("\nTask ")
