@@ -153,8 +153,8 @@ export const STEPS = [
     run: ({ before }) => [kill(leaderOf(before))],
     writes: putWithOnly(1),
     seen: (_now, { writes: [write] }) =>
-      `${write.member} has only its own vote, and needs two. This page has just sent it a write, which it refused ` +
-      "because it has no leader. Three members can lose one, but not two.",
+      `${write.member} has only its own vote, and needs two. Without a leader, it refused a test write. ` +
+      "Three members can lose one, but not two.",
   },
   {
     say: "Coming back",
@@ -185,8 +185,8 @@ export const STEPS = [
       ],
     seen: (_now, { before, copies, writes: [, write] }) =>
       have(copies, followers(before), write) &&
-      `${leaderOf(before)} has stepped down, and refused a write. The new leader, ${write.member}, took one. ` +
-        "Only one side can have more than half, so only one side goes on.",
+      `${leaderOf(before)} has stepped down, and refuses writes, but ${write.member} now leads and takes them. ` +
+        "Only one side can have more than half.",
   },
   {
     say: "One cluster again",
@@ -226,7 +226,7 @@ export const STEPS = [
     leavesAllUp: true,
     seen: (now) =>
       `No. ${list(running(now))} are only half, so they cannot elect a leader. If half were enough, ` +
-      "a partition could leave two halves that both go on. Next, you bring both back, and remove the fourth member.",
+      "a partition could leave two halves that both go on.",
   },
   {
     say: "Four are no safer than three",
